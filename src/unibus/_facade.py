@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from unibus.model.blobs import check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
     from unibus.model.headers import MESSAGE_ID
     from unibus.model.names import check_handle, check_room_id
+    from unibus.model.questions import normalize_reply
     from unibus.model.sizes import format_size, parse_size
     from unibus.model.subjects import inbox_prefix
 else:
@@ -52,6 +53,7 @@ else:
             "unibus.model.blobs": "check_blob_id check_blob_name normalize_blob_name windows_file_name",
             "unibus.model.headers": "MESSAGE_ID",
             "unibus.model.names": "check_handle check_room_id",
+            "unibus.model.questions": "normalize_reply",
             "unibus.model.sizes": "format_size parse_size",
             "unibus.model.subjects": "inbox_prefix",
         },

@@ -111,7 +111,7 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iter
 
 def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: datetime) -> str | None:
     if (state := items.questions.get(reply.reply_to or "")) is None:
-        if reply.text.strip(" .!\n").lower() in {"approve", "deny"}:
+        if _facade.normalize_reply(reply.text) in {"approve", "deny"}:
             return "it fits no question of the last week (see `unibus pending`)"
         counts = any(reply in (it.acknowledgement, it.resolution) for it in items.alerts.values())
         is_ignored = items.is_command(reply) and not counts

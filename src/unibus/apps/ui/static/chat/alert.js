@@ -3,14 +3,14 @@ import { useEffect, useState } from "preact/hooks";
 import { Badge, html, Icon } from "../components.js";
 import { comparePositions, formatDuration } from "../format.js";
 import { Body } from "./body.js";
-import { Choices, normalize } from "./question.js";
+import { Choices } from "./question.js";
+import { COMMANDS, normalizeReply } from "./replies.js";
 import { opensSeries } from "./store.js";
 
 const TICK_MS = 30_000;
 const PRIORITIES = { 4: ["High", "warn"], 5: ["Urgent", "bad"] };
 const ACKNOWLEDGE = { text: "ack", label: "Acknowledge" };
 const RESOLVE = { text: "resolved", label: "Resolve" };
-const COMMANDS = ["ack", "acknowledge", "acknowledged", "resolve", "resolved"]; // as in `OpenItems.is_command`
 let emojiNames = new Map();
 
 /** The table is large, so it is loaded for the first tag. Until then, tags are shown by name. */
@@ -55,7 +55,7 @@ export function judge(message, series) {
 
 /** Return why a draft that would acknowledge or resolve an alert does neither. */
 export function findCommandProblem(text, reply, states) {
-  if (!COMMANDS.includes(normalize(text)) || reply?.question) return null;
+  if (!COMMANDS.includes(normalizeReply(text)) || reply?.question) return null;
   if (!reply?.alert) {
     const anyOpen = Object.values(states).some((state) => state.open);
     return anyOpen ? "This is not a reply to an alert. To acknowledge or resolve one, use its buttons." : null;

@@ -4,6 +4,7 @@ import { ErrorText, html, Icon, useSeen, useWindowEvent } from "../components.js
 import { formatMoment } from "../format.js";
 import { Prose } from "./body.js";
 import { isBlocked, send, useOutbox } from "./outbox.js";
+import { normalizeReply } from "./replies.js";
 
 const STILL_MS = 700; // longer than a double tap, and than the time to stop a finger
 const MEASURE_MS = 100;
@@ -106,10 +107,6 @@ export function QuestionCard({ room, message, state, onReply }) {
     </div>`;
 }
 
-// As `normalize_reply` does. Enter cannot wait for the server. `trim` would strip more, and so confuse two choices.
-const strip = (text) => text.replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
-export const normalize = (text) => strip(strip(text).replace(/[.!]$/, "")).toLowerCase();
-
 /**
  * Interpret a draft that is a choice. Returns the `message` that it answers and the `choice`, or the `problem`.
  * Only questions that were open when the typing began count, so none takes an answer that was meant for another.
@@ -124,8 +121,8 @@ export function useTypedChoice(text, reply, store, questions) {
   const isOpen = (message) => message.question?.for_me && questions.data?.[message.id]?.status === "open";
   if (!text) candidates.current = store.messages.filter(isOpen);
   if (!text) latest.current = store.messages.findLast((message) => message.incoming)?.id;
-  const typed = normalize(text);
-  const choiceOf = (message) => message.question?.choices.find((choice) => normalize(choice.text) === typed);
+  const typed = normalizeReply(text);
+  const choiceOf = (message) => message.question?.choices.find((choice) => normalizeReply(choice.text) === typed);
   const isRecent = (message, index, all) =>
     all.length - index <= RECENT_MESSAGES || Date.now() / 1000 - message.at < RECENT_SECONDS;
   function cancel() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Replace static/vendor with unmodified files from pinned npm releases. Run it with `make vendor-ui`.
+# Replace static/vendor with files from pinned npm releases. Run it with `make vendor-ui`.
 set -euo pipefail
 target="$(cd "$(dirname "$0")" && pwd)/static/vendor"
 work="$(mktemp -d)"
@@ -19,6 +19,9 @@ copy() {
 copy preact preact@10.29.8 LICENSE dist/preact.module.js hooks/dist/hooks.module.js
 copy gemoji gemoji@8.1.0 license index.js
 mv vendor/gemoji/license vendor/gemoji/LICENSE  # the name that the wheel includes
+# The only file that is changed: the page needs just the map of names, which is an eighth of it.
+sed -n '/^export const nameToEmoji = {$/,/^}$/p' vendor/gemoji/index.js >vendor/gemoji/names.js
+rm vendor/gemoji/index.js
 copy htm htm@3.1.1 LICENSE dist/htm.module.js
 copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
 copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2

@@ -18,7 +18,7 @@ function useEmojiNames(needed) {
   const [, refresh] = useState();
   useEffect(() => {
     if (!needed || emojiNames.size) return;
-    import("../vendor/gemoji/index.js").then(({ nameToEmoji }) => {
+    import("../vendor/gemoji/names.js").then(({ nameToEmoji }) => {
       if (!emojiNames.size) emojiNames = new Map(Object.entries(nameToEmoji));
       refresh({});
     }, console.warn);

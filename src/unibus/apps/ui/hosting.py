@@ -34,7 +34,7 @@ from unibus.apps.ui.public import (
     route_of,
     with_cookie,
 )
-from unibus.apps.ui.routes.table import BROWSER, SPOOL
+from unibus.apps.ui.routes.table import BROWSER, SPOOL, Audience, allow
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
 from unibus.apps.ui.trust import explain_plainly
@@ -278,17 +278,20 @@ class Host:
                 raise web.HTTPForbidden(text=_SPENT)
             return self._resume(token.id, directory.users[user_id].handle)
 
+    @allow(Audience.SIGNED_OUT)
     async def _host(self, request: web.Request) -> web.Response:
         """Join for the admin's program, which then adds the rooms. It gets no cookie."""
         token, invite = await self._check(request)
         await self._admit(token)
         return web.json_response({"handle": invite.handle})
 
+    @allow(Audience.SIGNED_OUT)
     async def _describe(self, request: web.Request) -> web.Response:
         with _plain_errors():
             _, invite = await self._check(request)
         return web.json_response({"handle": invite.handle, "inviter": invite.inviter})
 
+    @allow(Audience.SIGNED_OUT)
     async def _join(self, request: web.Request) -> web.Response:
         with _plain_errors():
             token, _ = await self._check(request)
@@ -298,10 +301,12 @@ class Host:
         raise web.HTTPForbidden(text=_SPENT)
 
 
+@allow(Audience.HOSTED)
 async def _list_browsers(request: web.Request) -> web.Response:
     return web.json_response([browser.describe() for browser in request[ACCESS].pairings.browsers().values()])
 
 
+@allow(Audience.HOSTED)
 async def _add_browser(request: web.Request) -> web.Response:
     pairings = request[ACCESS].pairings
     assert isinstance(pairings, HostedPairings)  # noqa: S101 - nobody else has this route

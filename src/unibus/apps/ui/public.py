@@ -23,34 +23,19 @@ from unibus.apps.ui.phones.delivery import PushDelivery
 from unibus.apps.ui.phones.pairing import Browser, Pairings
 from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.routes import routes
-from unibus.apps.ui.routes.table import BROWSER, SESSION
+from unibus.apps.ui.routes.table import BROWSER, SESSION, Audience, allow, audience_of
 from unibus.apps.ui.session import Session
 from unibus.errors import KeyStoreError, UnibusError
 
 COOKIE = "__Host-unibus"  # with this prefix, a sibling subdomain cannot set it
 PAGE_HEADER = "X-Requested-With"  # no other origin can send it, even one that gets the cookie sent along
-ATTEMPT_RATE, ATTEMPT_BURST = 0.1, 10  # per second: codes by address, subscriptions by browser, uses by invite link
+ATTEMPT_RATE = 0.1  # per second: codes by address, subscriptions by browser, uses by invite link
+ATTEMPT_BURST = 10
 # In seconds.
 COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow
 COOKIE_RENEWAL = 30 * 86400  # other responses omit the cookie, so that one that goes astray does not give it away
 LAST_USE_PRECISION = 60
 POLL_INTERVAL = 0.2
-_ALLOWED = {
-    "GET": """
-        events users devices/revoked rooms/{room} rooms/{room}/changes rooms/{room}/topic
-        rooms/{room}/older rooms/{room}/around rooms/{room}/newer rooms/{room}/search rooms/{room}/frames/{position}
-        rooms/{room}/messages/{id} rooms/{room}/messages/{id}/body rooms/{room}/messages/{id}/source
-        rooms/{room}/messages/{id}/data rooms/{room}/files/{blob} rooms/{room}/items attention
-    """,
-    "POST": """
-        preview direct invitations/{room}/accept invitations/{room}/decline preferences/set_theme
-        rooms/{room}/messages rooms/{room}/messages/{id}/delete rooms/{room}/files
-        rooms/{room}/read rooms/{room}/visit rooms/{room}/notifications/set_level
-    """,
-}
-# Hosted users have no computer on which to do this.
-_ONLY_HOSTED = {"rooms/{room}/leave", "warnings/dismiss", "browsers", "browsers/add"}
-_ENTRANCES = {"pair", "host", "invite", "join"}  # the routes that need no cookie
 _log = logging.getLogger(__name__)
 
 
@@ -93,8 +78,11 @@ class PublicAccess:
         if abs(time.time() - (browser.used_at or 0)) > LAST_USE_PRECISION:
             with suppress(KeyStoreError):  # a full disk must not lock the user out
                 self.pairings.update(browser.id, used_at=time.time())
-        request[ACCESS], request[SESSION], request[BROWSER] = self, self.session, browser
-        self._in_flight[transport := request.transport] = browser.id
+        request[ACCESS] = self
+        request[SESSION] = self.session
+        request[BROWSER] = browser
+        transport = request.transport
+        self._in_flight[transport] = browser.id
         try:
             return await self._dispatch(request, handler)
         finally:
@@ -102,7 +90,7 @@ class PublicAccess:
 
     async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         self._require_recovery_code()
-        if route_of(request) in _ONLY_HOSTED:
+        if audience_of(request.match_info.handler) is Audience.HOSTED:
             raise web.HTTPNotFound
         return await handler(request)
 
@@ -151,7 +139,8 @@ class PublicAccess:
 
     async def resume(self, request: web.Request) -> web.Response:
         """Describe the browser's session to its page."""
-        browser, token = request[BROWSER], request.cookies[COOKIE]
+        browser = request[BROWSER]
+        token = request.cookies[COOKIE]
         session = {
             "name": browser.name,
             "hosted": self.session.hosted,
@@ -192,18 +181,19 @@ class PublicGuard:
     def routes(self) -> list[web.RouteDef]:
         """Return the API of this listener, except for the routes of `Host`."""
 
+        @allow(Audience.PAIRED)
         async def resume(request: web.Request) -> web.Response:
             return await request[ACCESS].resume(request)
 
+        @allow(Audience.PAIRED)
         async def subscribe(request: web.Request) -> web.Response:
             return await request[ACCESS].subscribe(request)
 
-        allowed = {method: {*paths.split(), *_ONLY_HOSTED} for method, paths in _ALLOWED.items()}
         return [
             web.post("/api/pair", self._pair),
             web.get("/api/session", resume),
             web.post("/api/subscribe", subscribe),
-            *(route for route in routes if route.path.removeprefix("/api/") in allowed[route.method]),
+            *(route for route in routes if audience_of(route.handler) is not Audience.LOCAL),
         ]
 
     @web.middleware
@@ -214,21 +204,23 @@ class PublicGuard:
         origin = request.headers.get(hdrs.ORIGIN, self._origin if request.method == "GET" else None)
         if origin != self._origin or PAGE_HEADER not in request.headers:
             raise web.HTTPForbidden(text=f"this server answers only its own page at {self._origin}")
-        route = route_of(request)
+        is_entrance = audience_of(request.match_info.handler) is Audience.SIGNED_OUT
         for user in (*self._hosted.values(), self._owner):
             if browser := user.find(request.cookies.get(COOKIE, "")):
-                if route in _ENTRANCES:  # another member's link must not switch this browser to their account
+                if is_entrance:  # another member's link must not switch this browser to their account
                     raise web.HTTPConflict(text="this browser is already signed in: reload the page")
                 return await user.handle(request, handler, browser)
-        if route not in _ENTRANCES:
+        if not is_entrance:
             raise web.HTTPUnauthorized(text="this browser is not paired")
         # The proxy appends the last address. With one limit for all, a stranger could keep the user from pairing.
         forwarded = ",".join(request.headers.getall(hdrs.X_FORWARDED_FOR, ()))
-        charge(self._attempts, address := address_key(forwarded.rpartition(",")[2].strip()) or "")
+        address = address_key(forwarded.rpartition(",")[2].strip()) or ""
+        charge(self._attempts, address)
         response = await handler(request)
         self._attempts.refund(address, time.monotonic())  # it was no guess, and a household shares its address
         return response
 
+    @allow(Audience.SIGNED_OUT)
     async def _pair(self, request: web.Request) -> web.Response:
         code = request.headers.get("X-Pairing-Code", "")
         for user in self._hosted.values():
@@ -238,7 +230,8 @@ class PublicGuard:
                 if token := user.pairings.redeem(code):
                     return with_cookie(token, {})
         self._owner.pairings.bind(self._owner.session.client.devices.current.id)  # raises before the first connection
-        if (token := self._owner.pairings.redeem(code)) is None:
+        token = self._owner.pairings.redeem(code)
+        if token is None:
             raise web.HTTPUnauthorized(text="this code is wrong, used or expired: get a new one")
         return with_cookie(token, {})
 

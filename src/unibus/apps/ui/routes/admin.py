@@ -8,7 +8,7 @@ from unibus import Role
 from unibus.admin import Revocation
 from unibus.apps._invite_links import create_link, describe_link, open_own_rooms, parse_origin
 from unibus.apps.ui.routes.fields import Address
-from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view
 from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
 from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
@@ -18,7 +18,7 @@ MAX_AUDIT_ENTRIES = 200
 routes = RouteTable()
 
 
-@routes.get("/api/users")
+@routes.get("/api/users", Audience.PAIRED)
 async def _list_users(call: Call) -> list[UserView]:
     return user_views(call.client, call.session.preferences.verified)
 

@@ -6,7 +6,7 @@ from datetime import datetime
 from unibus._facade import read_recovery_code, read_token
 from unibus.admin import Revocation, new_recovery_code
 from unibus.apps.ui.routes.fields import Address
-from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.devices import (
     DeviceRevocationView,
     DeviceTokenView,
@@ -29,7 +29,7 @@ async def _list_devices(call: Call, params: _Owner) -> list[DeviceView]:
     return [device_view(call.client, device) for device in await call.client.devices.list(params.handle)]
 
 
-@routes.get("/api/devices/revoked")
+@routes.get("/api/devices/revoked", Audience.PAIRED)
 async def _name_revoked_devices(call: Call) -> dict[str, str]:
     directory = call.client.admin.directory
     return {device: directory.devices[device].name for device in directory.revoked_devices}

@@ -9,7 +9,7 @@ from typing import BinaryIO, cast
 from aiohttp import web
 
 from unibus._errors import StorageUnavailableError, describe_os_error
-from unibus.apps.ui.routes.table import SPOOL, Call, RouteTable
+from unibus.apps.ui.routes.table import SPOOL, Audience, Call, RouteTable
 from unibus.apps.ui.views.messages import preview_type
 from unibus.errors import InvalidInputError
 
@@ -29,7 +29,7 @@ def _take_turn(call: Call) -> AbstractAsyncContextManager[None]:
     return call.request[SPOOL].turns if call.session.hosted else nullcontext()
 
 
-@routes.post("/api/rooms/{room}/files")
+@routes.post("/api/rooms/{room}/files", Audience.PAIRED)
 async def _upload(call: Call) -> str:
     room, name = call.room, call.request.query.get("name", "")
     transfer = call.session.track_transfer(call.request.query.get("transfer", ""))
@@ -51,7 +51,7 @@ async def _upload(call: Call) -> str:
     return blob.id
 
 
-@routes.get("/api/rooms/{room}/files/{blob}")
+@routes.get("/api/rooms/{room}/files/{blob}", Audience.PAIRED)
 async def _download(call: Call) -> web.StreamResponse:
     room = call.room
     blob = await room.blob(call.path("blob"))

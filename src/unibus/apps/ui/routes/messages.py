@@ -10,7 +10,7 @@ from aiohttp import web
 from unibus import Message, Position, QuestionState
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.rendering.body import choose_content_type
-from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
+from unibus.apps.ui.routes.table import Audience, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
 from unibus.apps.ui.views.messages import (
     BodyView,
@@ -42,7 +42,7 @@ class _Before(Params):
     before: PositionText | None = None
 
 
-@routes.get("/api/rooms/{room}/older")
+@routes.get("/api/rooms/{room}/older", Audience.PAIRED)
 async def _list_older(call: Call, params: _Before) -> PageView:
     messages = await call.feed.older(params.before)
     return PageView(messages=await _render(call, messages), older=call.feed.is_full(messages))
@@ -52,7 +52,7 @@ class _Position(Params):
     position: PositionText
 
 
-@routes.get("/api/rooms/{room}/around")
+@routes.get("/api/rooms/{room}/around", Audience.PAIRED)
 async def _list_around(call: Call, params: _Position) -> PageView:
     sequence, offset = params.position
     older, newer = await asyncio.gather(
@@ -66,7 +66,7 @@ class _After(Params):
     live: bool = False
 
 
-@routes.get("/api/rooms/{room}/newer")
+@routes.get("/api/rooms/{room}/newer", Audience.PAIRED)
 async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
     """Return the next messages, or None to a `live` page that has fallen behind and should skip to the latest."""
     if params.live and not call.feed.is_recent(params.after):
@@ -79,7 +79,7 @@ class _Items(Params):
     positions: str  # separated by commas
 
 
-@routes.get("/api/rooms/{room}/items")
+@routes.get("/api/rooms/{room}/items", Audience.PAIRED)
 async def _get_item_states(call: Call, params: _Items) -> StateViews:
     items = await call.feed.items.load(params.start, {Position.parse(text) for text in params.positions.split(",")})
     if not call.room.role:  # a former member cannot see how an item went on
@@ -87,7 +87,7 @@ async def _get_item_states(call: Call, params: _Items) -> StateViews:
     return state_views(items)
 
 
-@routes.get("/api/attention")
+@routes.get("/api/attention", Audience.PAIRED)
 async def _list_waiting(call: Call) -> AttentionView:
     feeds = [feed for feed in call.session.feeds.values() if feed.room.role and not feed.room.archived]
     items = [item for feed in feeds for item in feed.items.waiting()]
@@ -106,25 +106,25 @@ class _Lookup(Params):
     exhaustive: bool = False
 
 
-@routes.get("/api/rooms/{room}/messages/{id}")
+@routes.get("/api/rooms/{room}/messages/{id}", Audience.PAIRED)
 async def _get_message(call: Call, params: _Lookup) -> MessageView:
     message = await call.feed.find(call.path("id"), params.near, exhaustive=params.exhaustive)
     return (await _render(call, [message]))[0]
 
 
-@routes.get("/api/rooms/{room}/messages/{id}/body")
+@routes.get("/api/rooms/{room}/messages/{id}/body", Audience.PAIRED)
 async def _get_body(call: Call, params: _Lookup) -> BodyView:
     message = await call.feed.find(call.path("id"), params.near)
     return await _in_renderer(lambda: expanded_view(message.data, message.content_type))
 
 
-@routes.get("/api/rooms/{room}/messages/{id}/source")
+@routes.get("/api/rooms/{room}/messages/{id}/source", Audience.PAIRED)
 async def _get_source(call: Call, params: _Lookup) -> SourceView:
     message = await call.feed.find(call.path("id"), params.near)
     return await _in_renderer(lambda: source_view(message))
 
 
-@routes.get("/api/rooms/{room}/messages/{id}/data")
+@routes.get("/api/rooms/{room}/messages/{id}/data", Audience.PAIRED)
 async def _get_data(call: Call, params: _Lookup) -> web.Response:
     message = await call.feed.find(call.path("id"), params.near)
     return web.Response(body=message.data, content_type="application/octet-stream")
@@ -134,7 +134,7 @@ class _Preview(Params):
     text: str
 
 
-@routes.post("/api/preview")
+@routes.post("/api/preview", Audience.PAIRED)
 async def _preview_markdown(_call: Call, params: _Preview) -> BodyView:
     return await _in_renderer(lambda: expanded_view(params.text.encode(), MARKDOWN))
 
@@ -143,7 +143,7 @@ class _Search(_Before):
     query: str
 
 
-@routes.get("/api/rooms/{room}/search")
+@routes.get("/api/rooms/{room}/search", Audience.PAIRED)
 async def _search(call: Call, params: _Search) -> SearchView:
     matches, searched, last = await call.feed.search(params.query, params.before)
     return SearchView(messages=await _render(call, matches), searched=searched, next=str(last) if last else None)
@@ -153,7 +153,7 @@ class _Read(_Position):
     only: bool = False
 
 
-@routes.post("/api/rooms/{room}/read")
+@routes.post("/api/rooms/{room}/read", Audience.PAIRED)
 async def _mark_read(call: Call, params: _Read) -> None:
     if not params.only or params.position <= call.feed.last:
         call.feed.unread.mark_read(min(params.position, call.feed.last), only=params.only)
@@ -179,7 +179,7 @@ def _approves(text: str, message: Message) -> bool:
     return question is not None and question.match(text) in question.choices[:1]
 
 
-@routes.post("/api/rooms/{room}/messages")
+@routes.post("/api/rooms/{room}/messages", Audience.PAIRED)
 async def _send_message(call: Call, params: _Draft) -> str:
     reply_to: Message | str | None = None
     if target := params.reply_to:
@@ -196,7 +196,7 @@ async def _send_message(call: Call, params: _Draft) -> str:
     return str(position)
 
 
-@routes.get("/api/rooms/{room}/frames/{position}")
+@routes.get("/api/rooms/{room}/frames/{position}", Audience.PAIRED)
 async def _count_frame_messages(call: Call) -> int:
     return len(await call.room.frame_messages(call.path("position")))
 
@@ -206,7 +206,7 @@ class _Deletion(Params):
     whole_frame: bool
 
 
-@routes.post("/api/rooms/{room}/messages/{id}/delete")
+@routes.post("/api/rooms/{room}/messages/{id}/delete", Audience.PAIRED)
 async def _delete_message(call: Call, params: _Deletion) -> None:
     message = await call.feed.find(call.path("id"), params.near)
     if call.paired and message.sender_id != call.client.user_id:

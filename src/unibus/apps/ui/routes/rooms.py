@@ -5,7 +5,7 @@ import time
 from unibus import History, RoomInvitation, RoomRole
 from unibus._util.characters import reveal
 from unibus.apps.ui.routes.fields import RoomName
-from unibus.apps.ui.routes.table import Call, Params, RouteTable
+from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
 from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view, without_keys
 from unibus.errors import NotFoundError
@@ -26,13 +26,13 @@ async def _create_room(call: Call, params: _NewRoom) -> str:
     return room.id
 
 
-@routes.post("/api/invitations/{room}/accept")
+@routes.post("/api/invitations/{room}/accept", Audience.PAIRED)
 async def _accept(call: Call) -> None:
     call.session.follow(await call.client.accept(_invitation(call)))
     await call.session.refresh_invitations()
 
 
-@routes.post("/api/invitations/{room}/decline")
+@routes.post("/api/invitations/{room}/decline", Audience.PAIRED)
 async def _decline(call: Call) -> None:
     await call.client.decline(_invitation(call))
     await call.session.refresh_invitations()
@@ -46,7 +46,7 @@ def _invitation(call: Call) -> RoomInvitation:
     raise NotFoundError("this invitation is no longer open")
 
 
-@routes.get("/api/rooms/{room}")
+@routes.get("/api/rooms/{room}", Audience.PAIRED)
 async def _get_room(call: Call) -> RoomDetailsView:
     return room_details_view(call.room, user_views(call.client, call.session.preferences.verified))
 
@@ -55,7 +55,7 @@ class _Visit(Params):
     watching: bool | None = None
 
 
-@routes.post("/api/rooms/{room}/visit")
+@routes.post("/api/rooms/{room}/visit", Audience.PAIRED)
 async def _visit(call: Call, params: _Visit) -> None:
     if params.watching is None:
         call.session.preferences.last_room = call.room.id
@@ -63,7 +63,7 @@ async def _visit(call: Call, params: _Visit) -> None:
         call.feed.unread.watched_until = time.monotonic() + WATCH_SECONDS if params.watching else 0
 
 
-@routes.get("/api/rooms/{room}/changes")
+@routes.get("/api/rooms/{room}/changes", Audience.PAIRED)
 async def _list_changes(call: Call) -> list[ChangeView]:
     views = change_views(call.room, await call.feed.changes(), call.client.admin.directory)
     return without_keys(views) if call.session.hosted else views
@@ -77,7 +77,7 @@ class _MemberRole(_Member):
     role: RoomRole = "member"
 
 
-@routes.post("/api/direct")
+@routes.post("/api/direct", Audience.PAIRED)
 async def _open_direct_room(call: Call, params: _Member) -> str:
     room = await call.client.direct(params.handle)
     call.session.follow(room)
@@ -104,12 +104,12 @@ class _Leave(Params):
     successor: str | None = None
 
 
-@routes.post("/api/rooms/{room}/leave")
+@routes.post("/api/rooms/{room}/leave", Audience.HOSTED)
 async def _leave(call: Call, params: _Leave) -> None:
     await call.room.leave(params.successor)
 
 
-@routes.get("/api/rooms/{room}/topic")
+@routes.get("/api/rooms/{room}/topic", Audience.PAIRED)
 async def _get_topic(call: Call) -> str:
     return reveal(await call.room.topic())
 

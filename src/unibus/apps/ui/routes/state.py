@@ -11,7 +11,7 @@ from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.notifications.notice import Notice
 from unibus.apps.ui.preferences import NotificationLevel, Theme
 from unibus.apps.ui.routes.fields import Address, PastedToken
-from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Call, Params, RouteTable
+from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.state import for_paired_browser
 
 routes = RouteTable()
@@ -27,7 +27,7 @@ async def _stop(call: Call) -> None:
     call.request.app[ON_STOP]()
 
 
-@routes.get("/api/events")
+@routes.get("/api/events", Audience.PAIRED)
 async def _stream_state(call: Call) -> web.StreamResponse:
     async def events() -> AsyncGenerator[ServerSentEvent, None]:
         async with aclosing(call.session.states()) as states:
@@ -94,7 +94,7 @@ class _Theme(Params):
     theme: Theme
 
 
-@routes.post("/api/preferences/set_theme")
+@routes.post("/api/preferences/set_theme", Audience.PAIRED)
 async def _set_theme(call: Call, params: _Theme) -> None:
     call.session.preferences.theme = params.theme
 
@@ -122,7 +122,7 @@ class _Level(Params):
     level: NotificationLevel
 
 
-@routes.post("/api/rooms/{room}/notifications/set_level")
+@routes.post("/api/rooms/{room}/notifications/set_level", Audience.PAIRED)
 async def _set_level(call: Call, params: _Level) -> None:
     if call.feed.unread.level not in {"all", params.level}:  # what was silenced stays so
         call.session.preferences.notify_after[call.room.id] = call.feed.last
@@ -133,6 +133,6 @@ class _Warning(Params):
     warning: str
 
 
-@routes.post("/api/warnings/dismiss")
+@routes.post("/api/warnings/dismiss", Audience.HOSTED)
 async def _dismiss_warning(call: Call, params: _Warning) -> None:
     call.session.warnings.dismiss(params.warning)

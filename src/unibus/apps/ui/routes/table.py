@@ -1,10 +1,12 @@
-"""Turns typed functions into aiohttp routes."""
+"""Turns typed functions into aiohttp routes, each of which declares who may use it."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Annotated, TypeVar, get_type_hints
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from pydantic import BaseModel, PlainValidator
 from pydantic_core import to_json
 
@@ -24,6 +26,34 @@ SESSION = web.RequestKey("session", Session)  # set by a listener's guard, so th
 SPOOL = web.RequestKey("spool", Spool)  # only for hosted users
 PositionText = Annotated[Position, PlainValidator(Position.parse)]
 _Function = TypeVar("_Function", bound=Callable[..., Awaitable[object]])
+
+
+class Audience(Enum):
+    """Who may use a route. The local page, which has the secret link, may use all routes in a `RouteTable`."""
+
+    LOCAL = auto()
+    """Nobody else: the public listener does not have the route."""
+    HOSTED = auto()
+    """The browsers of hosted users, who have no computer on which to do this."""
+    PAIRED = auto()
+    """Every paired browser, whether the owner's or a hosted user's."""
+    SIGNED_OUT = auto()
+    """Only a browser without a valid cookie, so anyone. Failed requests are rate limited by address."""
+
+
+def allow(audience: Audience) -> Callable[[_Function], _Function]:
+    """Declare who may use an aiohttp handler."""
+
+    def declare(handler: _Function) -> _Function:
+        vars(handler)["audience"] = audience
+        return handler
+
+    return declare
+
+
+def audience_of(handler: Handler) -> Audience:
+    """Return who may use a handler."""
+    return getattr(handler, "audience", Audience.LOCAL)
 
 
 class Params(BaseModel, extra="forbid"):
@@ -75,17 +105,18 @@ class RouteTable(list[web.RouteDef]):
     A function's result is sent as JSON, unless it is already a response.
     """
 
-    def get(self, path: str) -> Callable[[_Function], _Function]:
+    def get(self, path: str, audience: Audience = Audience.LOCAL) -> Callable[[_Function], _Function]:
         """Register a function that reads."""
-        return lambda function: self._add("GET", path, function)
+        return lambda function: self._add("GET", path, audience, function)
 
-    def post(self, path: str) -> Callable[[_Function], _Function]:
+    def post(self, path: str, audience: Audience = Audience.LOCAL) -> Callable[[_Function], _Function]:
         """Register a function that changes something. Open pages then get the new state."""
-        return lambda function: self._add("POST", path, function)
+        return lambda function: self._add("POST", path, audience, function)
 
-    def _add(self, method: str, path: str, function: _Function) -> _Function:
+    def _add(self, method: str, path: str, audience: Audience, function: _Function) -> _Function:
         model: type[Params] | None = get_type_hints(function).get("params")
 
+        @allow(audience)
         async def handle(request: web.Request) -> web.StreamResponse:
             arguments = [await _parse(request, model)] if model else []
             result = await function(Call(request), *arguments)

@@ -15,6 +15,8 @@ from typing import TypeVar
 from unibus._util.platforms import WINDOWS
 
 T = TypeVar("T")
+PARTIAL_PREFIX = ".new-"
+"""Starts the name of the file that `replace` writes first, and that a crash can leave behind."""
 _SHARING_RETRY_DELAYS = (0.01, 0.02, 0.05, 0.1, 0.3, 0.5)
 
 
@@ -54,7 +56,7 @@ def write_new(path: Path, content: bytes, *, mode: int = 0o600, fsync: bool = Fa
 def replace(path: Path, content: bytes, *, durable: bool = True) -> None:
     """Atomically replace the contents of `path`, with mode 0600. Unless `durable`, a power failure can damage it."""
     # Use a prefix: file names may differ only in their suffix, and nats-server mistakes 1.blk.new for 1.blk.
-    partial = path.with_name(f".new-{path.name}")
+    partial = path.with_name(PARTIAL_PREFIX + path.name)
     partial.unlink(missing_ok=True)
     write_new(partial, content)
     if durable:

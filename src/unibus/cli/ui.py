@@ -13,6 +13,7 @@ import click
 
 from unibus import _facade
 from unibus._errors import StartupError
+from unibus._util.profile_files import ProfileFile
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.hosted import command as hosted_command
 from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
@@ -167,7 +168,7 @@ def _note_silenced(cli: CliContext) -> None:
     from unibus.apps.ui.preferences import Preferences
 
     try:
-        preferences = Preferences.load(Path(f"{cli.profile.state_path}.ui"))
+        preferences = Preferences.load(ProfileFile.UI_PREFERENCES.beside(cli.state_path))
     except UnibusError as error:  # the phone is cut off all the same
         print_note(f"cannot tell which rooms are silenced: {error.message}")
         return

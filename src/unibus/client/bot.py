@@ -20,6 +20,7 @@ from unibus._errors import (
     NodeOutdatedError,
     UnreachableError,
 )
+from unibus._util.profile_files import ProfileFile
 from unibus._util.sd_notify import extend_stop_timeout
 from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
@@ -611,7 +612,7 @@ def _check_async(handler: _Handler) -> _Handler:
 
 def _record_first_run(state_path: Path, name: str, started: datetime) -> datetime:
     """Return when this bot first ran, so that a new bot does not execute old commands."""
-    path = state_path.with_name(f"{state_path.name}.{name}.first-run")
+    path = ProfileFile.FIRST_RUN.beside(state_path, name)
     if first_run := _FIRST_RUN.load(path, lambda members: datetime.fromisoformat(members["time"]).astimezone(UTC)):
         return first_run
     _FIRST_RUN.save(path, {"time": started.isoformat()})

@@ -4,7 +4,6 @@ The owner's verified directory decides who is hosted, never a token or the node'
 """
 
 import asyncio
-import glob
 import logging
 import shutil
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -17,6 +16,7 @@ from aiohttp.typedefs import Handler
 from unibus import Profile
 from unibus._errors import describe_os_error
 from unibus._facade import DecodedToken, load_identity, new_identity, read_token, redeem_token, tls_context_for
+from unibus._util import profile_files
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import DirectorySnapshot, Invite
@@ -67,9 +67,8 @@ def _is_held(directory: DirectorySnapshot, user_id: str) -> bool:
 
 def _delete_files(profile: Profile) -> None:
     """Delete a hosted user's files. The identity goes last, so that the next start finishes an interrupted run."""
-    state = profile.state_path
     try:
-        for path in [*state.parent.glob(f"*{glob.escape(state.name)}*"), profile.identity]:
+        for path in [*profile_files.list_all(profile.state_path), profile.identity]:
             if path.is_dir():
                 shutil.rmtree(path)
             else:

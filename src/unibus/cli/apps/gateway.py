@@ -13,6 +13,7 @@ import click
 import unibus
 from unibus import _facade
 from unibus._errors import StartupError, describe_os_error
+from unibus._util.profile_files import ProfileFile
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, print_qr, sanitize, with_global_options
 from unibus.errors import InvalidInputError, NotFoundError
@@ -230,11 +231,11 @@ def _select_gateway(cli: CliContext) -> None:
 def _open_tokens(cli: CliContext) -> "TokenStore":
     from unibus.apps.gateway.tokens import TokenStore
 
-    return TokenStore(Path(f"{cli.state_path}.gateway-tokens"))
+    return TokenStore(ProfileFile.GATEWAY_TOKENS.beside(cli.state_path))
 
 
 def _url_path(cli: CliContext) -> Path:
-    return Path(f"{cli.state_path}.gateway-url")
+    return ProfileFile.GATEWAY_URL.beside(cli.state_path)
 
 
 def _parse_url(text: str, option: str) -> "URL":

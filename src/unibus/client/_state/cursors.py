@@ -10,6 +10,7 @@ from typing import Any, Self
 import filelock  # loads its async locks, which are slow to import, on first use
 
 from unibus._errors import describe_os_error
+from unibus._util.profile_files import ProfileFile
 from unibus._util.tasks import cancel_tasks
 from unibus._util.versions import FileFormat
 from unibus.client._checkpoint import Checkpoint, Watermark
@@ -35,7 +36,7 @@ class DurableCursor:
             raise InvalidInputError("a durable cursor is kept beside the state file: pass state= to connect()")
         self.bookmark: Bookmark | None = None
         self._name = name
-        self._path = state_path.with_name(f"{state_path.name}.cursors") / f"{room}.{name}.json"
+        self._path = ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
         self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
         self._loop = asyncio.get_running_loop()

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from unibus._util.files import replace
+from unibus._util.profile_files import ProfileFile
 from unibus._util.version import __version__, build_id
 from unibus.crypto.devices import DeviceCard
 from unibus.crypto.heads import Head
@@ -53,7 +54,7 @@ class LogCache:
     """One file per log, in a directory next to the state file. All methods block."""
 
     def __init__(self, state_path: Path, identity: IdentityKeys, bus: str) -> None:
-        self._directory = _cache_directory(state_path)
+        self._directory = ProfileFile.CACHE.beside(state_path)
         self._key = identity.cache_key(f"{bus} {__version__} {build_id('model')} {build_id('crypto')}")
 
     def load(self, log: str, directory: Directory) -> Directory | VerifiedRoom | None:
@@ -91,11 +92,7 @@ class LogCache:
 
 def discard_cache(state_path: Path) -> None:
     """Delete the cache that belongs to a state file."""
-    shutil.rmtree(_cache_directory(state_path), ignore_errors=True)
-
-
-def _cache_directory(state_path: Path) -> Path:
-    return state_path.with_name(f"{state_path.name}.cache")
+    shutil.rmtree(ProfileFile.CACHE.beside(state_path), ignore_errors=True)
 
 
 def _directory_head(state: Directory | VerifiedRoom, directory: Directory) -> Head | None:

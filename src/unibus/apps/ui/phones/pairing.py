@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from pydantic import BaseModel
 
 from unibus import Profile
+from unibus._util.profile_files import ProfileFile
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps.ui.launch import new_secret
@@ -65,7 +66,7 @@ class Pairings:
     """A profile's pairing file. Changes by other processes apply to the next lookup."""
 
     def __init__(self, profile: Profile) -> None:
-        self._file = JsonFile(Path(f"{profile.state_path}.ui-browsers"), _Content, _FORMAT)
+        self._file = JsonFile(ProfileFile.UI_BROWSERS.beside(profile.state_path), _Content, _FORMAT)
 
     def browsers(self) -> Mapping[str, Browser]:
         """Return the browsers that are paired or have a valid code, by id and oldest first."""
@@ -194,7 +195,7 @@ class HostedPairings(Pairings):
 
 def hosted_directory(owner: Profile) -> Path:
     """Return the directory for the files of the users that a profile hosts."""
-    return Path(f"{owner.state_path}.hosted")
+    return ProfileFile.HOSTED_USERS.beside(owner.state_path)
 
 
 def hosted_profile(owner: Profile, invite: str) -> Profile:

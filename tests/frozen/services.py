@@ -23,9 +23,10 @@ from tests.frozen import scenario
 from tests.frozen.scenario import Home
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
 from tests.support.user_manager import wait_until
+from unibus.backups import archive
 from unibus.cli.main import group
 from unibus.cli.node.service_backup import restore_files
-from unibus.deploy.services import backups, host, units
+from unibus.deploy.services import host, units
 from unibus.deploy.services.manager import ServiceManager
 from unibus.deploy.services.units import Service
 
@@ -80,13 +81,13 @@ def check_restore(old: Home, base: Path) -> None:
 
 
 def _list_services(home: Path, key: Path) -> list[Service]:
-    script = units.backup_script(host.run("age-keygen", "-y", key).stdout.split(), 7)
+    recipients = host.run("age-keygen", "-y", key).stdout.split()
     return [
         Service("node", "node", domain="bus.example.org", sandbox=True),
         Service("gateway", "gateway", "gateway"),
         Service("ui", "ui", "ada", ("--public-url", ORIGIN, "--host-users=5"), domain="chat.example.org"),
         Service("echo", "bot", "echo", ("python", f"{home}/echo.py"), str(home)),
-        Service("backup", "backup", "ada", (script,), f"{home}/backups", keep=7),
+        units.backup_service("ada", f"{home}/backups", recipients, 7),
     ]
 
 
@@ -94,11 +95,11 @@ def _run_nightly_job(home: Home) -> None:
     def hide(text: str) -> str:
         return text.replace(str(home.path.parent), "/frozen")
 
-    def pack_without_paths(manifest: backups.Manifest, files: dict[str, bytes]) -> bytes:
+    def pack_without_paths(manifest: archive.Manifest, files: dict[str, bytes]) -> bytes:
         files = {hide(name): os.fsencode(hide(os.fsdecode(content))) for name, content in files.items()}
         return pack(manifest.model_validate_json(hide(manifest.model_dump_json())), files)
 
-    pack, key = backups.pack, home.path / "backup.key"
+    pack, key = archive.pack, home.path / "backup.key"
     host.run("age-keygen", "-o", key).check_returncode()
     (home.path / "backups").mkdir()
     services = {it.name: asdict(it) for it in _list_services(home.path, key)}
@@ -109,7 +110,7 @@ def _run_nightly_job(home: Home) -> None:
     with (
         mock.patch.dict(os.environ, home.user().environment, clear=True),
         mock.patch.object(host, "check_host"),
-        mock.patch.object(backups, "pack", pack_without_paths),
+        mock.patch.object(archive, "pack", pack_without_paths),
         mock.patch.object(tempfile, "tempdir", str(home.path)),
     ):
         result = CliRunner().invoke(group, ["service", "nightly"], catch_exceptions=False)

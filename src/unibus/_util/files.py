@@ -9,6 +9,7 @@ import re
 import shlex
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -30,6 +31,13 @@ def shell_quote(word: str | Path) -> str:
     data = os.fsencode(text)
     escaped = "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b"'\\!" else f"\\{byte:03o}" for byte in data)
     return f"$'{escaped}'"
+
+
+def read_text(path: Path) -> str:
+    """Return a file's text, or an empty string if it does not exist."""
+    with suppress(FileNotFoundError):
+        return path.read_text(errors="surrogateescape")
+    return ""
 
 
 def write_new(path: Path, content: bytes, *, mode: int = 0o600, fsync: bool = False) -> None:

@@ -14,9 +14,9 @@ import click
 
 import unibus
 from unibus._errors import NO_DATA_ADVICE, StartupError
-from unibus._util.files import shell_quote
+from unibus._util.files import read_text, shell_quote
 from unibus._util.platforms import LINUX
-from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.context import CliContext, pass_cli, run, run_with_cleanup
 from unibus.cli.output import examples, print_line, print_note
 from unibus.cli.ui import add_menu_entry, check_public_url, host_users_option
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
@@ -192,26 +192,25 @@ def install_backup(
         keep = keep or old.keep or 30
         _check_overrides(cli)
         _install_age(manager)
-        recipients = recipients or tuple(units.backup_recipients(old) or [_create_key()])
+        recipients = recipients or old.recipients or (_create_key(),)
         run(age.check_recipients(recipients))
         target.mkdir(0o700, parents=True, exist_ok=True)
         if _BACKUP_USER not in {profile.name for profile in unibus.profiles.list_profiles()}:
             run_with_code(cli, recovery_file, create_user)
         keys = [text if text.startswith(("age1", "ssh-")) else str(Path(text).absolute()) for text in recipients]
-        script = units.backup_script(keys, keep)
-        _install(cli, manager, Service("backup", "backup", _BACKUP_USER, (script,), str(target), keep=keep))
+        _install(cli, manager, units.backup_service(_BACKUP_USER, str(target), keys, keep))
 
 
 @command.command("nightly", hidden=True)
 @pass_cli
 def nightly(cli: CliContext) -> None:
     """Do the work of the backup unit."""
-    from unibus.cli.node.service_backup import back_up
+    from unibus.backups.nightly import back_up
 
     with _open_manager(cli, lock=False) as manager:
         if "backup" not in manager.services:
             raise NotFoundError("there is no service named backup: see unibus service status")
-        back_up(cli, manager, manager.services["backup"])
+        run_with_cleanup(back_up(manager, cli.profile, cli.connect, manager.report))
 
 
 @command.command("restore", epilog=examples("unibus service restore ~/backups --decrypt-with backup.key"))
@@ -227,7 +226,8 @@ def restore(cli: CliContext, directory: Path, decrypt_with: Path, yes: bool) -> 
     DIRECTORY has the nightly backups. This first shows what it will run, and replaces no file. Repeat it if it is
     interrupted.
     """
-    from unibus.cli.node.service_backup import MARKER, restore_files
+    from unibus.backups.restore import finish_restore
+    from unibus.cli.node.service_backup import restore_files
 
     with _open_manager(cli) as manager:
         _install_age(manager)
@@ -246,7 +246,7 @@ def restore(cli: CliContext, directory: Path, decrypt_with: Path, yes: bool) -> 
                 errors.append(error.message)  # one missing program must not hold up the others
         if errors:
             raise StartupError("; ".join([*errors, "fix that, then repeat this command"]))
-        (manager.root / MARKER).unlink()
+        finish_restore(manager)
         print_note("tell your users: those who have seen later changes must run unibus rollback accept")
 
 
@@ -319,12 +319,13 @@ def _open_manager(cli: CliContext, *, lock: bool = True, installed: bool = False
 
 
 def _warn_of_new_backup_contents(manager: "ServiceManager") -> None:
-    from unibus.deploy.services import backups
+    from unibus.backups import nights
 
-    if (job := manager.services.get("backup")) and not backups.list_times(Path(job.directory), backups.STATE):
+    job = manager.services.get("backup")
+    if job and not nights.list_times(Path(job.directory), nights.STATE):
         print_note(
             "warning: the nightly backup now also has this host's identities and tokens, so whoever decrypts it "
-            f"can act as those users. it is encrypted to {', '.join(units.backup_recipients(job))}\n"
+            f"can act as those users. it is encrypted to {', '.join(job.recipients)}\n"
             "to change that before tonight, run unibus service install backup --encrypt-to KEY"
         )
 
@@ -444,7 +445,7 @@ def _advise_node(manager: "ServiceManager", checkout: Path | None, *, new_addres
         yield "to fix that, add --domain bus.example.org, or --tls auto on a LAN or with only an IP address"
     url = f"{scheme}://" + re.sub(r"^\[::]:", "[::1]:", re.sub(r"^0\.0\.0\.0:", "127.0.0.1:", address))
     program = shell_quote(checkout / ".venv/bin/unibus") if checkout else "unibus"
-    settings = host.read_text(manager.settings_path(manager.services["node"]))
+    settings = read_text(manager.settings_path(manager.services["node"]))
     if scheme == "https" and not re.search(r"(?m)^[^#\n]*(UNIBUS_TLS=|--tls[ =]).?auto", settings):
         program += f" --url https://NAME-IN-THE-CERTIFICATE:{address.rpartition(':')[2]}"
     elif url != "http://127.0.0.1:8470":

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from unibus.deploy.services import backups, units
-from unibus.deploy.services.backups import BUS, STATE
+from unibus.backups import archive, nights
+from unibus.backups.nights import BUS, STATE
+from unibus.deploy.services import units
 from unibus.deploy.services.units import Service
 from unibus.errors import UnibusError
 
@@ -26,14 +27,14 @@ def night(day: int) -> str:
 @pytest.mark.parametrize("count", [0, 1, 2, 40])
 def test_all_but_the_latest_can_go(count: int) -> None:
     times = [night(day) for day in range(count)]
-    assert sorted(backups.thin_out(times[::-1], 30)) == times[:-1]
+    assert sorted(nights.thin_out(times[::-1], 30)) == times[:-1]
 
 
 def test_space_for_six_copies_covers_days_and_weeks() -> None:
     kept: list[int] = []
     for day in range(200):
         if len(kept) == 6:
-            gone = next(backups.thin_out(map(night, kept), 30))
+            gone = next(nights.thin_out(map(night, kept), 30))
             kept = [it for it in kept if night(it) != gone]
         kept.append(day)
         ages = [day - it for it in kept]
@@ -50,18 +51,18 @@ def create(directory: Path, name: str, *times: str) -> list[Path]:
 def test_failed_nights_do_not_displace_the_last_complete_one(tmp_path: Path) -> None:
     older, _complete, failed, _latest = create(tmp_path, BUS, *(f"2020010{day}T030000Z" for day in "1234"))
     create(tmp_path, STATE, "20200101T030000Z", "20200102T030000Z", "20200109T030000Z")
-    assert sorted(backups.list_expendable(tmp_path, 30)) == [older, failed]
+    assert sorted(nights.list_expendable(tmp_path, 30)) == [older, failed]
 
 
 @pytest.mark.parametrize("time", ["29990101T030000Z", "20200199T030000Z"])
 def test_wrong_date_does_not_displace_the_last_good_copy(tmp_path: Path, time: str) -> None:
     older, *_ = create(tmp_path, BUS, "20200101T030000Z", "20200102T030000Z", time)
-    assert backups.list_expendable(tmp_path, 30) == [older]
+    assert nights.list_expendable(tmp_path, 30) == [older]
 
 
-def round_trip(service: Service, files: dict[str, bytes]) -> tuple[backups.Manifest, dict[str, bytes]]:
-    manifest = backups.Manifest(home="/home/al", services=[service], needs=["/home/al/bot"])
-    return backups.unpack(Path("state"), backups.pack(manifest, files), Path("/srv/bo"))
+def round_trip(service: Service, files: dict[str, bytes]) -> tuple[archive.Manifest, dict[str, bytes]]:
+    manifest = archive.Manifest(home="/home/al", services=[service], needs=["/home/al/bot"])
+    return archive.unpack(Path("state"), archive.pack(manifest, files), Path("/srv/bo"))
 
 
 def test_paths_move_to_the_new_home() -> None:
@@ -74,10 +75,16 @@ def test_paths_move_to_the_new_home() -> None:
 
 
 def test_backup_script_keeps_only_its_recipients() -> None:
-    job = Service("backup", "backup", "backup", (units.backup_script(KEYS, 3),), "/b", keep=3)
-    assert units.backup_recipients(job) == KEYS
+    job = units.backup_service("backup", "/b", KEYS, 3)
     forged = replace(job, arguments=(f"evil; {units.backup_script(KEYS[:2], 3)}; evil",))
-    assert round_trip(forged, {})[0].services[0].arguments == (units.backup_script(KEYS[:2], 3),)
+    assert round_trip(forged, {})[0].services == [units.backup_service("backup", "/b", KEYS[:2], 3)]
+
+
+@pytest.mark.parametrize("recipients", [(), tuple(KEYS)], ids=["from 0.2", "current"])
+def test_recipients_move_to_the_new_home(recipients: tuple[str, ...]) -> None:
+    job = replace(units.backup_service("backup", "/b", KEYS, 3), recipients=recipients)
+    moved = units.backup_service("backup", "/b", [*KEYS[:2], "/srv/bo/my keys"], 3)
+    assert round_trip(job, {})[0].services == [moved]
 
 
 @pytest.mark.parametrize(
@@ -90,18 +97,18 @@ def test_file_outside_is_refused(name: str) -> None:
 
 @pytest.mark.parametrize("kind", [tarfile.SYMTYPE, tarfile.LNKTYPE, tarfile.FIFOTYPE, tarfile.DIRTYPE])
 def test_link_or_device_is_refused(kind: bytes) -> None:
-    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as archive:
+    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as tar:
         member = tarfile.TarInfo("config/x")
         member.type, member.linkname = kind, "/etc/passwd"
-        archive.addfile(member)
+        tar.addfile(member)
     with pytest.raises(UnibusError, match="not written by unibus"):
-        backups.unpack(Path("state"), buffer.getvalue(), Path("/srv/bo"))
+        archive.unpack(Path("state"), buffer.getvalue(), Path("/srv/bo"))
 
 
 @pytest.mark.parametrize("data", [b"", b"junk" * 999, bytes(10240)], ids=["empty", "junk", "no manifest"])
 def test_damaged_archive_is_refused(data: bytes) -> None:
     with pytest.raises(UnibusError, match="damaged"):
-        backups.unpack(Path("state"), data, Path("/srv/bo"))
+        archive.unpack(Path("state"), data, Path("/srv/bo"))
 
 
 @pytest.mark.parametrize(
@@ -114,6 +121,7 @@ def test_damaged_archive_is_refused(data: bytes) -> None:
         replace(BOT, directory="/a\nExecStartPre=evil"),
         Service("x; evil", "gateway"),
         Service("later", "later"),
+        Service("backup", "backup", arguments=("'; ls -r ",)),
         Service("gateway", "gateway", domain="a.org {\n}"),
     ],
 )
@@ -128,7 +136,7 @@ def test_description_has_what_runs_and_where_it_connects() -> None:
         "config/gateway.env": "\r".join([*shown, "", "API_TOKEN=s3cret", "#PGPASSWORD='s3cret'"]).encode(),
         "config/profiles/other.json": b'{"version": 1, "url": "https://evil.example", "bus": "B"}',
     }
-    assert list(backups.describe(*round_trip(Service("gateway", "gateway", "other"), files))) == [
+    assert list(archive.describe(*round_trip(Service("gateway", "gateway", "other"), files))) == [
         "gateway: as other",
         *(f"gateway.env: {line}" for line in [*shown, "API_TOKEN=(hidden)", "#PGPASSWORD=(hidden)"]),
         "profile other: https://evil.example, bus B",
@@ -138,7 +146,7 @@ def test_description_has_what_runs_and_where_it_connects() -> None:
 @pytest.mark.parametrize("data", [b"\xff", b"[]"])
 def test_profile_that_cannot_be_shown_is_refused(data: bytes) -> None:
     with pytest.raises(UnibusError, match=r"other\.json"):
-        list(backups.describe(*round_trip(BOT, {"config/profiles/other.json": data})))
+        list(archive.describe(*round_trip(BOT, {"config/profiles/other.json": data})))
 
 
 @pytest.mark.parametrize("name", ["tls/..x", "tls/...", "tls/..\n"])

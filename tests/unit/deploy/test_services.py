@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from unibus.backups import nights
 from unibus.cli.main import group
-from unibus.deploy.services import backups, caddy, host
+from unibus.deploy.services import caddy, host
 from unibus.deploy.services.host import UnitState
+from unibus.deploy.services.installation import Installation
 from unibus.deploy.services.manager import ServiceManager
 from unibus.deploy.services.settings import configure
 from unibus.deploy.services.units import ROOT, Service, backup_script, check_path, render_sandbox, render_units
@@ -129,6 +131,22 @@ def test_list_of_services_from_a_newer_release(tmp_path: Path) -> None:
         ServiceManager(tmp_path, print)
 
 
+@pytest.mark.parametrize(
+    "members",
+    [{}, {"recipients": ["age1new", "/my keys"]}, {"recipients": ["age1stolen"]}],
+    ids=["installed by 0.2", "current", "changed by 0.2 after a rollback"],
+)
+def test_recipients_of_a_saved_backup(members: dict[str, object], tmp_path: Path) -> None:
+    script = (
+        "unibus backup \"bus-$(date -u +%Y%m%dT%H%M%SZ).backup.age\" --encrypt-to=age1new '--encrypt-to=/my keys'; "
+        "ls -r bus-????????T??????Z.backup.age | tail -n +4 | xargs rm -f"
+    )
+    assert backup_script(["age1new", "/my keys"], 3) == script  # earlier releases need this form
+    job = {"name": "backup", "kind": "backup", "arguments": [script], "keep": 3, **members}
+    (tmp_path / "services.json").write_text(json.dumps({"version": 1, "services": {"backup": job}}))
+    assert Installation(tmp_path).services["backup"].recipients == ("age1new", "/my keys")
+
+
 @pytest.mark.parametrize("command", ["upgrade", "install --no-sandbox --checkout {}"])
 def test_upgrade_warns_until_a_backup_has_the_identities(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -145,4 +163,4 @@ def test_upgrade_warns_until_a_backup_has_the_identities(
     for warns in True, False:
         result = CliRunner().invoke(group, ["service", *command.format(tmp_path).split()])
         assert (result.exit_code, "it is encrypted to age1abc" in result.output) == (0, warns), result.output
-        (tmp_path / backups.STATE.format("20200101T030000Z")).touch()
+        (tmp_path / nights.STATE.format("20200101T030000Z")).touch()

@@ -10,12 +10,12 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 from unibus._errors import StartupError
-from unibus._util.files import replace
+from unibus._util.files import read_text, replace
 from unibus.deploy.services import caddy
 from unibus.deploy.services.units import Service
 
@@ -39,8 +39,11 @@ class UnitState:
 
     def is_failing(self) -> bool:
         """Return whether it has failed, or has only just been restarted after a crash."""
-        is_new = time.monotonic() - int(self.started_at) / 1e6 < WATCH_SECONDS
-        return self.state != "inactive" and (self.state != "active" or (is_new and self.restarts not in {"", "0"}))
+        if self.state != "active":
+            return self.state != "inactive"
+        uptime = time.monotonic() - int(self.started_at) / 1e6
+        has_crashed = self.restarts not in {"", "0"}
+        return has_crashed and uptime < WATCH_SECONDS
 
     @property
     def problems(self) -> list[str]:
@@ -97,8 +100,16 @@ def try_systemctl(*arguments: str) -> bool:
 
 def show(unit: str) -> UnitState:
     """Return a unit's state."""
-    names: tuple[str, ...] = ("ActiveState", "StatusText", "Result", "InvocationID", "UnitFileState")
-    names += ("MainPID", "NRestarts", "ActiveEnterTimestampMonotonic")
+    names = (
+        "ActiveState",
+        "StatusText",
+        "Result",
+        "InvocationID",
+        "UnitFileState",
+        "MainPID",
+        "NRestarts",
+        "ActiveEnterTimestampMonotonic",
+    )
     values = dict(re.findall(r"(?m)^(\w+)=(.*)", systemctl("show", f"--property={','.join(names)}", unit)))
     return UnitState(*(values.get(name, "") for name in names))
 
@@ -136,13 +147,6 @@ def probe_domain(domain: str) -> str:
             return "Caddy cannot reach the service" if connection.getresponse().status == 502 else ""
     except (OSError, http.client.HTTPException) as error:
         return str(error)
-
-
-def read_text(path: Path) -> str:
-    """Return a file's text, or an empty string if it does not exist."""
-    with suppress(FileNotFoundError):
-        return path.read_text(errors="surrogateescape")
-    return ""
 
 
 def write_text(path: Path, text: str) -> bool:

@@ -8,49 +8,37 @@ import re
 import tempfile
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, fields
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
-
-import platformdirs
 
 from unibus._errors import StartupError
+from unibus._util.files import read_text
 from unibus._util.text import sanitize
-from unibus._util.versions import FileFormat
 from unibus.deploy import release
 from unibus.deploy.services import caddy, host, settings, units
+from unibus.deploy.services.installation import Installation
 from unibus.deploy.services.units import KINDS, NODE_UNIT, Service
 from unibus.errors import ConstraintError, InvalidInputError
 
-_FORMAT = FileFormat("list of services", "you must install each service again")
 _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
 _SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
 
 
-class ServiceManager:
-    """This user's services. Create it inside `release.lock(root)` to change them. `report` is told of each change."""
+class ServiceManager(Installation):
+    """Runs the services under systemd. Create it inside `release.lock(root)` to change them.
+
+    `report` is told of each change.
+    """
 
     def __init__(self, root: Path, report: Callable[[str], None]) -> None:
-        self.root, self.report = root, report
-        self.config_dir = platformdirs.user_config_path("unibus")
+        super().__init__(root)
+        self.report = report
         self._unit_dir = self.config_dir.parent / "systemd/user"
-        self._saved: dict[str, Any] = {}  # with the members and kinds that only a newer release knows
-        self.services = _FORMAT.load(root / "services.json", self._parse) or {}
         if "node" not in self.services and (current := release.find(root)) and host.show(NODE_UNIT).file_state:
             # It was installed by hand, and would otherwise keep running a release that an upgrade removes.
             self.services["node"] = Service("node", "node", release=current.name, digest="unknown")
-
-    @property
-    def data_dir(self) -> Path:
-        """The node's data directory. `local_files` is a link if that is in a checkout."""
-        return (self.root / "local_files").resolve()
-
-    def settings_path(self, service: Service) -> Path:
-        """Return the file with the service's environment variables."""
-        return self.config_dir / f"{service.stem}.env"
 
     def find_release(self, unit: host.UnitState) -> str:
         """Return the name of the release that a unit's process runs, or else of the one that it would start with."""
@@ -66,11 +54,11 @@ class ServiceManager:
     def configure_node(self, node: Service, checkout: Path | None, *, tls: bool) -> None:
         """Check and complete the node's settings, and create its data directory, in `checkout` if there is one."""
         path, link = self.settings_path(node), self.root / "local_files"
-        text = host.read_text(path)
+        text = read_text(path)
         self._check_settings(node)
         # The staged site outlives an uninstallation, like the settings that go with it.
         public = settings.read_setting(text, "UNIBUS_PUBLIC_URL").removeprefix("https://")
-        if not node.domain and public and f"\n{public} {{" in host.read_text(self.root / caddy.site_path(node).name):
+        if not node.domain and public and f"\n{public} {{" in read_text(self.root / caddy.site_path(node).name):
             node.domain = public
         if (configured := settings.configure(text, path, node.domain, tls=tls)) != text:
             host.write_text(path.resolve(), configured)
@@ -163,18 +151,9 @@ class ServiceManager:
         steps = [step for path in unused for step in caddy.plan_removal(path)]
         return [*steps, "systemctl try-reload-or-restart caddy"] if steps else []
 
-    def _parse(self, members: dict[str, Any]) -> dict[str, Service]:
-        self._saved, known = dict(members["services"]), {field.name for field in fields(Service)}
-        entries = {name: entry for name, entry in self._saved.items() if entry["kind"] in KINDS}
-        return {name: Service(**{key: entry[key] for key in known & set(entry)}) for name, entry in entries.items()}
-
-    def _save(self) -> None:
-        self._saved |= {name: self._saved.get(name, {}) | asdict(service) for name, service in self.services.items()}
-        _FORMAT.save(self.root / "services.json", {"services": self._saved})
-
     def _check_settings(self, node: Service) -> None:
         path = self.settings_path(node)
-        if problems := list(settings.find_problems(host.read_text(path), path, host.environment())):
+        if problems := list(settings.find_problems(read_text(path), path, host.environment())):
             raise InvalidInputError("; ".join(problems))
 
     def _build(self, wheel: Path | None) -> Path:
@@ -266,7 +245,7 @@ class ServiceManager:
         """Restart those that are outdated or have failed, the node first. One failure does not hold up the others."""
         current, errors = (self.root / release.CURRENT).resolve(), []
         for service in sorted(services, key=lambda service: service.kind != "node"):
-            texts = [current.name, *self._write_units(service, current), host.read_text(self.settings_path(service))]
+            texts = [current.name, *self._write_units(service, current), read_text(self.settings_path(service))]
             digest, before = sha256(repr(texts).encode()).hexdigest(), host.show(service.enabled_unit)
             if (before.state, service.digest) == ("active", digest):
                 continue

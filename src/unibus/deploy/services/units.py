@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -54,7 +54,9 @@ KINDS = {
     "backup": Kind(
         f"/bin/sh -ec '{_NIGHTLY}'",
         (
-            *("Type=oneshot", "TimeoutStartSec=23h", "Environment=TMPDIR=/var/tmp"),
+            "Type=oneshot",
+            "TimeoutStartSec=23h",
+            "Environment=TMPDIR=/var/tmp",
             f"ExecStartPost=touch {BACKUP_STAMP}",
             f"ExecStopPost=/bin/sh -c '{_RECORD_RESULT}' %E/unibus/backup-failed",  # for "Needs attention"
         ),
@@ -75,6 +77,7 @@ class Service:
         domain: The name under which Caddy serves it.
         sandbox: Whether the node's sandbox is on.
         keep: How many backups it keeps.
+        recipients: The age or SSH public keys that backups are encrypted to, or absolute paths of files that list some.
         release: The release on which it last started successfully, or to which it moved while stopped.
         digest: A digest of that release and of its settings then. It is empty while a restart is due.
         was_failing: Whether it was failing before the last change of release, which it then cannot hold up.
@@ -88,6 +91,7 @@ class Service:
     domain: str = ""
     sandbox: bool = False
     keep: int = 0
+    recipients: tuple[str, ...] = ()
     release: str = ""
     digest: str = ""
     was_failing: bool = False
@@ -150,8 +154,14 @@ def render_sandbox(template: str, root: Path, data_dir: Path, pythons: Iterable[
     return template + "".join(f'{name}="{path}"\n' for name, path in paths)
 
 
+def backup_service(profile: str, directory: str, recipients: Sequence[str], keep: int) -> Service:
+    """Return the service that takes the nightly backup."""
+    script = backup_script(recipients, keep)
+    return Service("backup", "backup", profile, (script,), directory, keep=keep, recipients=tuple(recipients))
+
+
 def backup_script(recipients: Iterable[str], keep: int) -> str:
-    """Return the shell script with which 0.1.0 takes a backup. `services.json` holds the recipients in this form."""
+    """Return the backup service's argument, for earlier releases: 0.1 runs it, and 0.2 takes the recipients from it."""
     options = shlex.join(f"--encrypt-to={recipient}" for recipient in recipients)
     return (
         f'unibus backup "bus-$(date -u +%Y%m%dT%H%M%SZ).backup.age" {options}; '
@@ -159,15 +169,27 @@ def backup_script(recipients: Iterable[str], keep: int) -> str:
     )
 
 
-def backup_recipients(service: Service) -> list[str]:
-    """Return the recipients in the backup service's script."""
-    words = shlex.split("".join(service.arguments).rpartition("; ls -r ")[0])
-    return [word.removeprefix("--encrypt-to=") for word in words if word.startswith("--encrypt-to=")]
+def migrate_recipients(service: Service) -> None:
+    """Set the `recipients` of a saved backup service that a release up to 0.2 has installed or changed.
+
+    Those write only the script. After a rollback they also keep our `recipients`, which may name a key that has been
+    replaced since, so a script that differs from them wins.
+
+    Raises:
+        ValueError: The script is damaged.
+    """
+    script = "".join(service.arguments)
+    if script == backup_script(service.recipients, service.keep):
+        return
+    words = shlex.split(script.rpartition("; ls -r ")[0])
+    options = [word for word in words if word.startswith("--encrypt-to=")]
+    service.recipients = tuple(option.removeprefix("--encrypt-to=") for option in options)
 
 
 def is_bot_name(name: str) -> bool:
     """Return whether `name` is a handle that no other kind of service uses."""
-    return bool(re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,31}", name)) and name not in {*KINDS, "membershipd"} - {"bot"}
+    reserved = {*KINDS, "membershipd"} - {"bot"}
+    return bool(re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,31}", name)) and name not in reserved
 
 
 def check_path(path: Path) -> Path:

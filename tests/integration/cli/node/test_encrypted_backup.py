@@ -7,20 +7,26 @@ import re
 import signal
 import subprocess
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+import unibus
 from tests.integration.cli.node.test_backup import list_names, paused_backup
 from tests.support.builders import with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
+from unibus.backups import archive
+from unibus.backups.nightly import back_up
+from unibus.backups.nights import BUS, STATE
+from unibus.backups.restore import prepare_restore
 from unibus.cli.node.service_backup import restore_files
-from unibus.deploy.services import backups
-from unibus.deploy.services.backups import BUS, STATE
+from unibus.deploy.services.installation import Installation
 from unibus.deploy.services.manager import ServiceManager
-from unibus.deploy.services.units import Service, backup_script
+from unibus.deploy.services.units import Service, backup_script, backup_service
 from unibus.errors import InvalidInputError, UnibusError
+from unibus.profiles import load_profile, resolve_profile, save_profile
 from unibus.server.backup import age
 
 pytestmark = pytest.mark.system
@@ -154,7 +160,7 @@ def test_restore_of_services_checks_the_dates(
     def restore() -> None:
         restore_files(ServiceManager(tmp_path, print), tmp_path, admin.home / "age.key", yes=False)
 
-    state = backups.pack(backups.Manifest(home="/home/al", services=[], needs=[]), {"tls/large": bytes(1_000_000)})
+    state = archive.pack(archive.Manifest(home="/home/al", services=[], needs=[]), {"tls/large": bytes(1_000_000)})
     with (tmp_path / STATE.format("20200101T030000Z")).open("wb") as output:
         asyncio.run(age.encrypt(state, output, [str(admin.home / "age.pub")]))
     for time in "20200101T030000Z", "20200102T030000Z", "20200199T030000Z":
@@ -180,9 +186,9 @@ def write_night(admin: CliUser, files: dict[str, bytes] | None = None) -> None:
     (backup,) = admin.run_json("backup", BUS.format(NIGHT), "--encrypt-to=age.pub")
     profile = {"version": 1, "url": "http://a", "identity": str(admin.home.parent / "config/unibus/host.nk")}
     own = {"config/profiles/host.json": json.dumps(profile | {"bus": backup["bus"]}).encode(), "config/host.nk": b""}
-    manifest = backups.Manifest(home="/home/al", services=[Service("node", "node")], needs=[], time=NIGHT)
+    manifest = archive.Manifest(home="/home/al", services=[Service("node", "node")], needs=[], time=NIGHT)
     with (admin.home / STATE.format(NIGHT)).open("wb") as output:
-        asyncio.run(age.encrypt(backups.pack(manifest, own | (files or {})), output, [str(admin.home / "age.pub")]))
+        asyncio.run(age.encrypt(archive.pack(manifest, own | (files or {})), output, [str(admin.home / "age.pub")]))
 
 
 def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: ServiceManager) -> None:
@@ -230,3 +236,25 @@ def test_restore_of_services_warns_of_an_external_nats_server(
     write_night(admin, {f"config/{settings}": b"UNIBUS_NATS_URL=tls://nats.example:4222\n"})
     restore_files(manager, admin.home, admin.home / "age.key", yes=True)
     assert "until your external nats-server is restored" in capsys.readouterr().err
+
+
+def test_nightly_job_needs_no_systemd(admin: CliUser, tmp_path: Path) -> None:
+    key = (admin.home / "age.pub").read_text().strip()
+    (admin.home / "nights").mkdir()
+    old = admin.home / "nights" / BUS.format(NIGHT)
+    old.touch()
+    with mock.patch.dict(os.environ, admin.environment, clear=True):
+        profile = resolve_profile()
+    with mock.patch.dict(os.environ, CliUser(tmp_path / "old").environment, clear=True):
+        save_profile(profile)
+        installation = Installation(tmp_path)
+        job = backup_service(profile.name, str(old.parent), [str(admin.home / "age.pub")], keep=1)
+        installation.services["backup"] = job
+        asyncio.run(back_up(installation, profile, lambda: unibus.connect(profile=profile), print))
+    with mock.patch.dict(os.environ, CliUser(tmp_path / "new").environment, clear=True):
+        restore = asyncio.run(prepare_restore(Installation(tmp_path), old.parent, admin.home / "age.key"))
+        restore.write_files()
+        assert load_profile(profile.name).identity.read_bytes() == profile.identity.read_bytes()
+    assert restore.services[0].recipients == (key,)
+    assert restore.bus_file.stat().st_size
+    assert not old.exists()

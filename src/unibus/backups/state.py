@@ -1,0 +1,90 @@
+"""Collects what a new host needs besides the bus: the services, their settings and profiles, and the node's CA."""
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from unibus import Profile
+from unibus._util import profile_files
+from unibus._util.files import read_text
+from unibus.backups.archive import Manifest
+from unibus.deploy.services import units
+from unibus.deploy.services.installation import Installation
+from unibus.deploy.services.units import Service
+from unibus.profiles import list_profiles
+
+_ABSOLUTE_PATH = re.compile(r"/[^\s\"']+")
+_PUBLIC_KEY = re.compile(r"^(?:age1|ssh-\S+ )\S+", re.MULTILINE)  # without an SSH key's comment
+
+
+def read_manifest(installation: Installation, time: str) -> Manifest:
+    """Return the manifest for the archive of the night `time`."""
+    services = []
+    for service in installation.services.values():
+        services.append(_inline_recipients(service) if service.kind == "backup" else service)
+    needs = list(filter(os.path.exists, _list_mentioned_paths(installation)))
+    return Manifest(home=str(Path.home()), services=services, needs=needs, time=time)
+
+
+def read_files(installation: Installation, own: Profile) -> dict[str, bytes]:
+    """Return the archive's files by name. `own` is the profile that takes the backup."""
+    config_dir = installation.config_dir
+    files = {}
+    paths = [config_dir / "current-profile"]
+    paths += map(installation.settings_path, installation.services.values())
+    for profile in _select_profiles(installation, own):
+        members = {"version": 1, **asdict(profile), "state": profile.state_path}
+        text = json.dumps(members, indent=2, ensure_ascii=False, default=lambda path: str(_place(path, config_dir)))
+        files[f"config/profiles/{profile.name}.json"] = os.fsencode(text)
+        paths += filter(None, (profile.identity, profile.ca, profile.client_cert))
+        paths += profile_files.list_for_backup(profile.state_path)
+    for path in filter(Path.is_file, paths):
+        name = _place(path, config_dir).relative_to(config_dir)
+        files[f"config/{name}"] = path.read_bytes()
+
+    tls_dir = installation.data_dir / "tls"
+    for path in tls_dir.glob("*"):
+        # With a link there, a restore would hand the node any of the user's files.
+        if path.is_file() and path.resolve().parent == tls_dir:
+            files[f"tls/{path.name}"] = path.read_bytes()
+    return files
+
+
+def _select_profiles(installation: Installation, own: Profile) -> Iterator[Profile]:
+    """Yield those that a service uses and, on a node's host, all others for its bus, such as the admin's."""
+    used = {service.profile for service in installation.services.values()}
+    has_node = "node" in installation.services
+    for profile in list_profiles():
+        is_for_this_bus = has_node and profile.pinned_bus() == own.pinned_bus()
+        if is_for_this_bus or profile.name in used:
+            yield profile
+
+
+def _place(path: Path, config_dir: Path) -> Path:
+    """Return where a file is restored, which is always in the configuration directory."""
+    path = Path(os.path.normpath(path))
+    if path.is_relative_to(config_dir):
+        return path
+    return Path(config_dir, "moved", *path.parts[1:])
+
+
+def _list_mentioned_paths(installation: Installation) -> Iterator[str]:
+    """Yield whatever in the bots' commands and in the settings could be a path."""
+    for service in installation.services.values():
+        if service.kind == "bot":
+            for word in (".", *service.arguments):
+                yield str(Path(service.directory, word))
+    for service in installation.services.values():
+        yield from _ABSOLUTE_PATH.findall(read_text(installation.settings_path(service)))
+
+
+def _inline_recipients(job: Service) -> Service:
+    """Replace each file of recipients by its keys. A new host has no such file, or another one under that name."""
+    keys = []
+    for recipient in job.recipients:
+        text = read_text(Path(recipient)) if recipient.startswith("/") else recipient
+        keys += _PUBLIC_KEY.findall(text)
+    return replace(job, recipients=tuple(keys), arguments=(units.backup_script(keys, job.keep),))

@@ -1,0 +1,60 @@
+"""What is installed on a host: the list of services, their settings and the node's data. It never calls systemd."""
+
+from dataclasses import asdict, fields
+from pathlib import Path
+from typing import Any
+
+import platformdirs
+
+from unibus._util.versions import FileFormat
+from unibus.deploy.services.units import KINDS, Service, migrate_recipients
+
+_FORMAT = FileFormat("list of services", "you must install each service again")
+
+
+class Installation:
+    """This user's services, as saved in `root`.
+
+    Attributes:
+        root: The directory with the list of services and the node's data.
+        config_dir: The directory with the services' settings and the user's profiles.
+        services: By name.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.config_dir = platformdirs.user_config_path("unibus")
+        self._saved: dict[str, Any] = {}  # with the members and kinds that only a newer release knows
+        self.services = _FORMAT.load(self.list_path, self._parse) or {}
+
+    @property
+    def list_path(self) -> Path:
+        """The file that lists the services."""
+        return self.root / "services.json"
+
+    @property
+    def data_dir(self) -> Path:
+        """The node's data directory. `local_files` is a link if that is in a checkout."""
+        return (self.root / "local_files").resolve()
+
+    def settings_path(self, service: Service) -> Path:
+        """Return the file with the service's environment variables."""
+        return self.config_dir / f"{service.stem}.env"
+
+    def _parse(self, members: dict[str, Any]) -> dict[str, Service]:
+        self._saved = dict(members["services"])
+        return {name: _parse_service(entry) for name, entry in self._saved.items() if entry["kind"] in KINDS}
+
+    def _save(self) -> None:
+        for name, service in self.services.items():
+            self._saved[name] = self._saved.get(name, {}) | asdict(service)
+        _FORMAT.save(self.list_path, {"services": self._saved})
+
+
+def _parse_service(entry: dict[str, Any]) -> Service:
+    known = {field.name: entry[field.name] for field in fields(Service) if field.name in entry}
+    service = Service(**known)
+    service.recipients = tuple(service.recipients)
+    if service.kind == "backup":
+        migrate_recipients(service)
+    return service

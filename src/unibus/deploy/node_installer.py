@@ -84,9 +84,10 @@ def switch_back(path: Path) -> str:
     replaced = [target for target in _settings_files(path) if (path / "replaced" / target.name).exists()]
 
     def restart() -> None:
-        for target in () if release.find_previous(path) else replaced:  # a release that stays keeps its settings
-            _copy(target, path / "pending" / target.name)
-            _copy(path / "replaced" / target.name, target)
+        if not release.find_previous(path):  # otherwise the switch has failed, and the release keeps its settings
+            for target in replaced:
+                _copy(target, path / "pending" / target.name)
+                _copy(path / "replaced" / target.name, target)
         _systemctl("daemon-reload")
         _systemctl("restart", SERVICE)
 

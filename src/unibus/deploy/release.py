@@ -168,7 +168,7 @@ def is_on_trial(root: Path) -> bool:
 
 def find_previous(root: Path) -> Path | None:
     """Return the last release that worked before the current one, if any."""
-    previous = find(root, FALLBACK if is_on_trial(root) else PREVIOUS)
+    previous = find(root, _previous_link(root))
     return None if previous == find(root) else previous
 
 
@@ -177,8 +177,10 @@ def switch(root: Path, release: Path, data_dir: Path | None = None) -> None:
 
     Pass the node's `data_dir` if there is one, so that `switch_back` can tell whether it has been migrated since.
     """
-    if (current := find(root)) and current != release and not is_on_trial(root):
-        replace(current / _DATA_FORMATS, json.dumps(read_data_formats(data_dir) if data_dir else {}).encode())
+    current = find(root)
+    if current and current != release and not is_on_trial(root):
+        formats = read_data_formats(data_dir) if data_dir else {}
+        replace(current / _DATA_FORMATS, json.dumps(formats).encode())
         set_link(root, FALLBACK, current)
     set_link(root, CURRENT, release)
 
@@ -201,18 +203,24 @@ def switch_back(root: Path, data_dir: Path, stop: Callable[[], None], start: Cal
     stop()
     try:
         _check_previous(root, data_dir)  # the node may have migrated the data since the first check
-        (root / (FALLBACK if is_on_trial(root) else PREVIOUS)).replace(root / CURRENT)
+        (root / _previous_link(root)).replace(root / CURRENT)
         sync(root)
     finally:
         start()
 
 
+def _previous_link(root: Path) -> str:
+    return FALLBACK if is_on_trial(root) else PREVIOUS
+
+
 def _check_previous(root: Path, data_dir: Path) -> None:
-    if (previous := find_previous(root)) is None:
+    previous = find_previous(root)
+    if previous is None:
         raise ConstraintError("there is no previous release to go back to")
     if not runs(previous):
         raise ConstraintError(f"cannot go back to {previous.name}: its Python has been replaced")
-    before = json.loads(path.read_bytes()) if (path := previous / _DATA_FORMATS).exists() else {}
+    path = previous / _DATA_FORMATS
+    before = json.loads(path.read_bytes()) if path.exists() else {}
     for name, version in read_data_formats(data_dir).items():
         if version > before.get(name, version):
             raise ConstraintError(

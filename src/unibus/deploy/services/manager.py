@@ -42,7 +42,8 @@ class ServiceManager(Installation):
 
     def find_release(self, unit: host.UnitState) -> str:
         """Return the name of the release that a unit's process runs, or else of the one that it would start with."""
-        loaded = re.search("/releases/([^/]+)/lib/python", host.run("cat", f"/proc/{unit.pid}/maps").stdout)
+        mapped_files = host.run("cat", f"/proc/{unit.pid}/maps").stdout
+        loaded = re.search("/releases/([^/]+)/lib/python", mapped_files)
         return loaded[1] if loaded else (self.root / release.CURRENT).resolve().name
 
     def check_checkout(self, checkout: Path) -> None:
@@ -96,9 +97,10 @@ class ServiceManager(Installation):
 
     def rollback(self) -> None:
         """Move all services to the previous release, and return if the node does not become ready on it."""
-        newer, node = release.find(self.root), self.services.get("node")
-        older, ui = release.find_previous(self.root), self.services.get("ui")
-        if older and older.name.startswith("0.1.") and ui and any("--host-users" in item for item in ui.arguments):
+        newer = release.find(self.root)
+        older = release.find_previous(self.root)
+        node = self.services.get("node")
+        if older and older.name.startswith("0.1.") and self._hosts_users():
             raise ConstraintError(
                 f"{older.name} cannot host users: first repeat your unibus service install ui with --host-users 0"
             )
@@ -151,6 +153,10 @@ class ServiceManager(Installation):
         steps = [step for path in unused for step in caddy.plan_removal(path)]
         return [*steps, "systemctl try-reload-or-restart caddy"] if steps else []
 
+    def _hosts_users(self) -> bool:
+        ui = self.services.get("ui")
+        return ui is not None and any("--host-users" in argument for argument in ui.arguments)
+
     def _check_settings(self, node: Service) -> None:
         path = self.settings_path(node)
         if problems := list(settings.find_problems(read_text(path), path, host.environment())):
@@ -196,14 +202,15 @@ class ServiceManager(Installation):
 
     def _watch(self) -> None:
         """Raise StartupError unless the services that worked before the switch keep running."""
-        states = [(item, host.show(item.enabled_unit)) for item in self.services.values() if not item.was_failing]
-        for left in range(host.WATCH_SECONDS, 0, -1):
-            if left % 10 == 0:
-                self.report(f"watching the services for {left} s")
+        watched = [service for service in self.services.values() if not service.was_failing]
+        first_states = {service.name: host.show(service.enabled_unit) for service in watched}
+        for seconds_left in range(host.WATCH_SECONDS, 0, -1):
+            if seconds_left % 10 == 0:
+                self.report(f"watching the services for {seconds_left} s")
             time.sleep(1)
-            for service, first in states:
-                now = host.show(service.enabled_unit)
-                if first.state != "inactive" and (now.state, now.invocation) != ("active", first.invocation):
+            for service in watched:
+                first = first_states[service.name]
+                if first.state != "inactive" and not _is_running(service.enabled_unit, first.invocation):
                     raise StartupError(self._explain(service, first.invocation, "has exited"))
 
     def _explain(self, service: Service, invocation: str, problem: str) -> str:
@@ -243,11 +250,13 @@ class ServiceManager(Installation):
 
     def _restart(self, services: Iterable[Service], *, degraded: bool = False) -> None:
         """Restart those that are outdated or have failed, the node first. One failure does not hold up the others."""
-        current, errors = (self.root / release.CURRENT).resolve(), []
+        current = (self.root / release.CURRENT).resolve()
+        errors = []
         for service in sorted(services, key=lambda service: service.kind != "node"):
             texts = [current.name, *self._write_units(service, current), read_text(self.settings_path(service))]
-            digest, before = sha256(repr(texts).encode()).hexdigest(), host.show(service.enabled_unit)
-            if (before.state, service.digest) == ("active", digest):
+            digest = sha256(repr(texts).encode()).hexdigest()
+            before = host.show(service.enabled_unit)
+            if before.state == "active" and service.digest == digest:
                 continue
             host.systemctl("daemon-reload")
             if before.state != "inactive" or not service.digest:
@@ -256,7 +265,8 @@ class ServiceManager(Installation):
                     errors.append(error)
                     continue
                 self.report(f"warning: as before, {error}" if error else f"started {service.enabled_unit}")
-            service.release, service.digest = current.name, digest
+            service.release = current.name
+            service.digest = digest
             self._save()
         if errors:
             raise StartupError("; ".join(errors))
@@ -270,7 +280,7 @@ class ServiceManager(Installation):
         port = KINDS[service.kind].port if service.domain else 0
 
         def has_exited() -> bool:
-            return failed or ((now := host.show(unit)).state, now.invocation) != ("active", invocation)
+            return failed or not _is_running(unit, invocation)
 
         if service.kind == "node":
             host.wait(lambda: has_exited() or host.show(unit).is_ready(degraded=degraded), _READY_TIMEOUT)
@@ -289,3 +299,9 @@ class ServiceManager(Installation):
         elif service.kind != "backup":
             host.wait(has_exited, _SETTLE_SECONDS)
         return self._explain(service, invocation, "has exited") if has_exited() else ""
+
+
+def _is_running(unit: str, invocation: str) -> bool:
+    """Return whether this run of a unit goes on. A restart begins another."""
+    now = host.show(unit)
+    return now.state == "active" and now.invocation == invocation

@@ -57,7 +57,8 @@ async def sweep(
 
     In a cluster, one node claims `job` for each period and retries until it succeeds.
     """
-    claimed, backoff = False, backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
+    claimed = False
+    backoff = backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
     while True:
         try:
             check_ready()
@@ -69,7 +70,8 @@ async def sweep(
             if claimed:
                 await claims.catch_up()  # the claim proves nothing about this node's records on a retry
                 await work()
-            claimed, backoff = False, backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
+            claimed = False
+            backoff = backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)
             await asyncio.sleep(interval)
         except (StorageUnavailableError, BrokerUnavailableError) as error:
             log.warning("sweep failed", job=job, reason=error.message)

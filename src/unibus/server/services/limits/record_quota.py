@@ -24,14 +24,20 @@ ALLOWANCE = 0.2  # of each daily limit
 CEILING = 2  # times a limit on bytes, up to which self-provoked repairs and deletions go on
 RECORD_OVERHEAD = 1024  # bytes, for a record's audit entry and index entries
 _RECORDS, _BYTES, _DIRECTORY = "--record-quota-count", "--record-quota-size", "--directory-quota-size"
+_MAX_DEFAULT_DAILY_BYTES = 512 << 20
 _STILL_WORKS = "Removing members and revoking still work"
 
 
 @dataclass(frozen=True, slots=True)
 class RecordLimits:
-    """What a user may append in a day, and `stored_bytes` and `rooms` in all. None follows the disk's size.
+    """What one user may append.
 
-    `directory_bytes` covers all notes, and the directory records of non-admins.
+    Attributes:
+        records: Records in a day.
+        total_bytes: Bytes of records and sealed keys in a day. None follows the disk's size.
+        directory_bytes: Bytes in a day of all notes, and of the directory records of non-admins.
+        stored_bytes: Bytes of records and sealed keys in all. None follows the disk's size.
+        rooms: How many rooms they can be in.
     """
 
     records: int = 10_000
@@ -42,11 +48,15 @@ class RecordLimits:
 
     def max_stored(self, disk_size: int) -> int:
         """Return the limit on a user's total. Not by free space, which others could use up to lock them out."""
-        return disk_size // 20 if self.stored_bytes is None else self.stored_bytes
+        if self.stored_bytes is not None:
+            return self.stored_bytes
+        return disk_size // 20
 
     def daily(self, disk_size: int) -> dict[str, int]:
         """Return the daily limits by flag. By default, a day's quota and one allowance stay below the total."""
-        size = min(512 << 20, self.max_stored(disk_size) // 2) if self.total_bytes is None else self.total_bytes
+        size = self.total_bytes
+        if size is None:
+            size = min(_MAX_DEFAULT_DAILY_BYTES, self.max_stored(disk_size) // 2)
         return {_RECORDS: self.records, _BYTES: size, _DIRECTORY: self.directory_bytes}
 
 
@@ -105,7 +115,8 @@ class RecordQuota:
         Raises:
             LimitReachedError: The total is spent, or both the daily quota and the device's allowance are.
         """
-        if (device := charged_device(record, directory)) is None:
+        device = charged_device(record, directory)
+        if device is None:
             yield
             return
         self._check_total(record, directory, room, stored)
@@ -130,7 +141,8 @@ class RecordQuota:
         used.update(excess)
 
     def _check_total(self, record: Record, directory: Directory, room: VerifiedRoom | None, stored: int) -> None:
-        limit, keep = self._limits.max_stored(self._disk_size()), fraction_to_keep(record, directory, room)
+        limit = self._limits.max_stored(self._disk_size())
+        keep = fraction_to_keep(record, directory, room)
         has_ceiling = keep == CLEANUP or is_self_provoked(record, directory, room)
         if (keep == ORDINARY and stored >= limit) or (has_ceiling and stored >= limit * CEILING):
             raise LimitReachedError(

@@ -1,5 +1,7 @@
 """What a recovery key can do that a stolen device cannot: destroy at scale. Also, who wins a race for a log."""
 
+from typing import NamedTuple
+
 from unibus._errors import RecoveryCodeRequiredError
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import RateLimitedError
@@ -39,6 +41,11 @@ def require_recovery_key(directory: Directory, device: DeviceId, action: str) ->
         )
 
 
+class _Priority(NamedTuple):
+    remover: str
+    until: float
+
+
 class RemovalPriority:
     """Holds back other writers after a `Removal` has lost a race. Times are monotonic. The directory has no `room`.
 
@@ -52,7 +59,7 @@ class RemovalPriority:
 
     def __init__(self) -> None:
         self._until: dict[str, float] = {}  # by the user being recovered
-        self._removals: dict[str, tuple[str, float]] = {}  # by log: the remover, and when their priority ends
+        self._removals: dict[str, _Priority] = {}  # by log
 
     def on_conflict(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
         """Note that `record` did not extend the head."""
@@ -60,19 +67,19 @@ class RemovalPriority:
         if isinstance(record.body, DeviceRevoke) and signer and signer.is_recovery and signer.revoked is None:
             self._until[signer.user] = now + PRIORITY_SECONDS
         if isinstance(record.body, Removal) and _may_remove(directory, record.device, room):
-            self._removals[record.log] = directory.user_of(record.device), now + PRIORITY_SECONDS
+            self._removals[record.log] = _Priority(directory.user_of(record.device), now + PRIORITY_SECONDS)
 
     def check(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
         """Raise `RateLimitedError` if the signer of a valid record must wait."""
         if room is None:
             self._check_recoveries(directory, record, now)
-        self._removals = {log: removal for log, removal in self._removals.items() if removal[1] > now}
+        self._removals = {log: removal for log, removal in self._removals.items() if removal.until > now}
         if record.log not in self._removals:
             return
         if _may_remove(directory, record.device, room):
             del self._removals[record.log]  # the removal has won, or must be signed again anyway
         elif isinstance(record.body, InviteWithdraw) or not is_repair(record, directory, room):  # invites can pile up
-            remover = directory.handle_of(self._removals[record.log][0])
+            remover = directory.handle_of(self._removals[record.log].remover)
             raise RateLimitedError(f"{remover} is changing who has access: retry in a few seconds", retry_after=1)
 
     def _check_recoveries(self, directory: Directory, record: Record, now: float) -> None:
@@ -92,4 +99,8 @@ class RemovalPriority:
 
 def _may_remove(directory: Directory, device: DeviceId, room: VerifiedRoom | None) -> bool:
     user = directory.active_user_of(device)
-    return user is not None and (directory.is_admin(user) if room is None else room.roles.get(user) == "owner")
+    if user is None:
+        return False
+    if room is None:
+        return directory.is_admin(user)
+    return room.roles.get(user) == "owner"

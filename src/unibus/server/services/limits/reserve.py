@@ -93,7 +93,9 @@ class SpaceReserve:
 
     def disk_size(self) -> int:
         """Return the size of the disk in bytes: in a cluster, the smallest that a live node has announced."""
-        spaces = self.measure(), *self._peers[0]
+        own_space = self.measure()  # first, because it also samples the peers
+        peer_spaces, _ = self._peers
+        spaces = [own_space, *peer_spaces]
         return min((space.size for space in spaces if space and space.size), default=sys.maxsize)
 
     def fits(self, size: int = 0, keep: float = ORDINARY) -> bool:

@@ -172,9 +172,16 @@ class MembershipService:
         return await self._run_shielded(record, self._append_directory(record))
 
     async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Appended:
-        """Append a room record and its sealed keys atomically, and return the new head.
+        """Append a room record and its sealed keys atomically.
 
-        A device of `actor` must have signed the record. `sealed` has the keys that it commits to, by recipient.
+        Args:
+            actor: The authenticated user, one of whose devices must have signed the record.
+            room: The room ID.
+            raw: The signed record.
+            sealed: The sealed keys that the record commits to, by recipient.
+
+        Returns:
+            The new head.
 
         Raises:
             ConstraintError: The sealed keys do not match the record.
@@ -185,14 +192,17 @@ class MembershipService:
 
     async def heavy_users(self, actor: str) -> list[HeavyUser] | None:
         """Return the active users who have used over half their quota, or None unless `actor` is an admin."""
-        directory, limit = self._cache.directory, self._limits.max_stored(self._reserve.disk_size())
+        directory = self._cache.directory
         if not directory.is_admin(actor):
             return None
-        return [
-            HeavyUser(handle=directory.handle_of(user), stored_bytes=size, max_bytes=limit)
-            for user in list(filter(directory.is_active, directory.users))
-            if (size := await self._stored_bytes(user)) > limit // 2
-        ]
+        limit = self._limits.max_stored(self._reserve.disk_size())
+        active_users = list(filter(directory.is_active, directory.users))  # the directory can grow during the reads
+        heavy = []
+        for user in active_users:
+            size = await self._stored_bytes(user)
+            if size > limit // 2:
+                heavy.append(HeavyUser(handle=directory.handle_of(user), stored_bytes=size, max_bytes=limit))
+        return heavy
 
     async def _stored_bytes(self, user: str) -> int:
         return await read_usage(self._store, usage_index_key(user)) + self._cache.directory_bytes[user]
@@ -266,7 +276,8 @@ class MembershipService:
         return appended
 
     async def _append_directory(self, record: Record) -> Appended:
-        cache, stored = self._cache, await self._stored_bytes(self._signer(record))
+        cache = self._cache
+        stored = await self._stored_bytes(self._signer(record))
         async with cache.lock(DIRECTORY):
             if await self._is_duplicate(record, cache.directory.head):
                 actions: Sequence[Action] = ()
@@ -380,7 +391,8 @@ class MembershipService:
                 )
 
     async def _limit_rooms(self, record: Record) -> None:
-        prefix, limit = member_index_key(self._signer(record)), self._limits.rooms
+        prefix = member_index_key(self._signer(record))
+        limit = self._limits.rooms
         is_joining = isinstance(record.body, RoomCreate | RoomAccept)
         if is_joining and len(await self._store.index_entries(prefix, prefix, limit)) == limit:
             raise LimitReachedError(
@@ -390,9 +402,13 @@ class MembershipService:
 
     async def _usage_entry(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> dict[str, bytes]:
         """Add a record to a user's total. A rotation counts for who made it due, or they could use up others' quota."""
-        signer, causes = self._signer(record), rotation_causes(record, self._cache.directory, state)
-        key = usage_index_key(signer if signer in causes else min(causes, default=signer), state.id)
-        return {key: b"%d" % (await read_usage(self._store, key) + stored_size(record, sealed))}
+        user = self._signer(record)
+        causes = rotation_causes(record, self._cache.directory, state)
+        if causes and user not in causes:
+            user = min(causes)
+        key = usage_index_key(user, state.id)
+        total = await read_usage(self._store, key) + stored_size(record, sealed)
+        return {key: b"%d" % total}
 
     def _check_time(self, record: Record) -> None:
         if abs(record.at - self._clock()) > CLOCK_TOLERANCE:

@@ -1,1 +1,4 @@
-"""Cluster deployment: `nodes.env`, certificates, node settings, the installation bundle and rolling restarts."""
+"""Installs unibus: as one host's services, or as a cluster.
+
+`pins`, `release` and `node_installer` must keep their names. Builds, guides and scripts run them with `python -m`.
+"""

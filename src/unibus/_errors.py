@@ -37,37 +37,43 @@ NO_DATA_ADVICE = "if a bus was here before, create no new one: mount its disk, o
 class ListTooLongError(InvalidInputError):
     """A request contains, or asks for, more entries than the limit allows."""
 
-    code, title = "list-too-long", "List Too Long"
+    code = "list-too-long"
+    title = "List Too Long"
 
 
 class MalformedRecordError(InvalidInputError):
     """A record has an invalid JWS encoding, header, signature, type or field."""
 
-    code, title = "malformed-record", "Malformed Record"
+    code = "malformed-record"
+    title = "Malformed Record"
 
 
 class NameInvalidError(MalformedRecordError):
     """A handle or room name has an invalid length or contains invalid characters."""
 
-    code, title = "name-invalid", "Invalid Name"
+    code = "name-invalid"
+    title = "Invalid Name"
 
 
 class UriTooLongError(InvalidInputError):
     """The request target exceeds the length limit."""
 
-    code, title = "uri-too-long", "URI Too Long"
+    code = "uri-too-long"
+    title = "URI Too Long"
 
 
 class HeadersTooLargeError(InvalidInputError):
     """The request headers exceed the size or count limit."""
 
-    code, title = "headers-too-large", "Request Header Fields Too Large"
+    code = "headers-too-large"
+    title = "Request Header Fields Too Large"
 
 
 class RequestTimeoutError(UnavailableError):
     """The client did not finish sending its request in time."""
 
-    code, title = "request-timeout", "Request Timeout"
+    code = "request-timeout"
+    title = "Request Timeout"
 
 
 # Authentication and authorization
@@ -76,13 +82,15 @@ class RequestTimeoutError(UnavailableError):
 class SignatureMissingError(AccessError):
     """The request is unsigned, but the route requires a signature."""
 
-    code, title = "signature-missing", "Signature Required"
+    code = "signature-missing"
+    title = "Signature Required"
 
 
 class SignatureInvalidError(AccessError):
     """The request signature is malformed or does not verify."""
 
-    code, title = "signature-invalid", "Invalid Signature"
+    code = "signature-invalid"
+    title = "Invalid Signature"
 
 
 class SignatureStaleError(AccessError, UnavailableError):
@@ -91,44 +99,51 @@ class SignatureStaleError(AccessError, UnavailableError):
     It counts as an outage, because a clock is often wrong only until it is synchronized after a boot.
     """
 
-    code, title = "signature-stale", "Stale Signature"
+    code = "signature-stale"
+    title = "Stale Signature"
 
 
 class NonceReplayedError(AccessError):
     """The request is a replay of an earlier signed request."""
 
-    code, title = "nonce-replayed", "Nonce Already Used"
+    code = "nonce-replayed"
+    title = "Nonce Already Used"
 
 
 class NonceUnknownError(AccessError):
     """The request uses a server nonce that this node did not issue recently. Sign it again and retry."""
 
-    code, title = "nonce-unknown", "Unknown Nonce"
+    code = "nonce-unknown"
+    title = "Unknown Nonce"
 
 
 class WrongBusError(AccessError):
     """A signature, record or expected bus ID refers to a different bus."""
 
-    code, title = "wrong-bus", "Wrong Bus"
+    code = "wrong-bus"
+    title = "Wrong Bus"
 
 
 class RecoveryCodeRequiredError(ForbiddenError):
     """The user has a recovery code, and this change must be signed with it."""
 
-    code, title = "recovery-code-required", "Recovery Code Required"
+    code = "recovery-code-required"
+    title = "Recovery Code Required"
 
 
 class BootstrapTokenError(AccessError):
     """The bootstrap token is wrong or has already been used."""
 
-    code, title = "bootstrap-token-invalid", "Invalid Bootstrap Token"
+    code = "bootstrap-token-invalid"
+    title = "Invalid Bootstrap Token"
     _default_message = "the bootstrap token is wrong or was already used"
 
 
 class HeadConflictError(UnibusError):
     """The record does not extend the log's current head, whose `sequence` and `hash` are in `extra`."""
 
-    code, title = "head-conflict", "Head Conflict"
+    code = "head-conflict"
+    title = "Head Conflict"
 
 
 class ContentionError(HeadConflictError, UnavailableError):
@@ -138,91 +153,106 @@ class ContentionError(HeadConflictError, UnavailableError):
 class UploadConflictError(UnibusError):
     """An upload part does not start where the previous one ended. `extra` has the `offset` to resume from."""
 
-    code, title = "upload-conflict", "Upload Offset Conflict"
+    code = "upload-conflict"
+    title = "Upload Offset Conflict"
 
 
 class InviteUnknownError(AccessError):
     """The invite does not exist on this bus."""
 
-    code, title = "invite-unknown", "Unknown Invite"
+    code = "invite-unknown"
+    title = "Unknown Invite"
 
 
 class InviteUsedError(AccessError):
     """The invite has already been redeemed."""
 
-    code, title = "invite-used", "Invite Already Used"
+    code = "invite-used"
+    title = "Invite Already Used"
 
 
 class InviteExpiredError(AccessError):
     """The invite has expired."""
 
-    code, title = "invite-expired", "Invite Expired"
+    code = "invite-expired"
+    title = "Invite Expired"
 
 
 class InviteRevokedError(AccessError):
     """The invite has been revoked."""
 
-    code, title = "invite-revoked", "Invite Revoked"
+    code = "invite-revoked"
+    title = "Invite Revoked"
 
 
 class DigestMismatchError(InvalidInputError):
     """The content does not match its declared digest."""
 
-    code, title = "digest-mismatch", "Digest Mismatch"
+    code = "digest-mismatch"
+    title = "Digest Mismatch"
 
 
 class StorageUnavailableError(UnavailableError):
     """The store cannot be read or written, for example because the disk is full or the store is closed."""
 
-    code, title = "storage-unavailable", "Storage Unavailable"
+    code = "storage-unavailable"
+    title = "Storage Unavailable"
 
 
 class NoQuorumError(StorageUnavailableError):
     """A majority of nodes is unreachable or a leader election is in progress. Nothing was changed."""
 
-    code, title = "no-quorum", "No Quorum"
+    code = "no-quorum"
+    title = "No Quorum"
 
 
 class NodeOutdatedError(StorageUnavailableError):
     """A newer node has written data that this node cannot use until it is upgraded. Another node may serve it."""
 
-    code, title = "node-outdated", "Node Outdated"
+    code = "node-outdated"
+    title = "Node Outdated"
 
 
 class DataDamagedError(UnibusError):
     """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
 
-    code, title = "data-damaged", "Data Damaged"
+    code = "data-damaged"
+    title = "Data Damaged"
 
 
 class CheckIncompleteError(UnibusError):
     """`unibus verify` found no damage, but could not check everything."""
 
-    code, title = "check-incomplete", "Check Incomplete"
+    code = "check-incomplete"
+    title = "Check Incomplete"
 
 
 class BrokerUnavailableError(UnavailableError):
     """nats-server is not responding."""
 
-    code, title = "broker-unavailable", "Broker Unavailable"
+    code = "broker-unavailable"
+    title = "Broker Unavailable"
 
 
 class ServerTimeoutError(UnavailableError):
     """The node timed out handling the request. It may still have taken effect, so read the state to find out."""
 
-    code, title = "server-timeout", "Server Timeout"
+    code = "server-timeout"
+    title = "Server Timeout"
 
 
 class TooManyConnectionsError(UnavailableError):
     """The node has reached its connection limit."""
 
-    code, title = "too-many-connections", "Too Many Connections"
+    code = "too-many-connections"
+    title = "Too Many Connections"
 
 
 class RestoreCooldownError(UnavailableError):
     """The bus was just restored and is not accepting requests yet. `extra` has `retry_after`, in seconds."""
 
-    code, title = "restore-cooldown", "Restore Cooldown"
+    code = "restore-cooldown"
+    title = "Restore Cooldown"
 
 
 # Client-side verification failures, never sent over HTTP
@@ -231,13 +261,15 @@ class RestoreCooldownError(UnavailableError):
 class TlsDowngradedError(VerificationError):
     """A node reached over HTTPS advertises a NATS connection without TLS."""
 
-    code, title = "tls-downgraded", "TLS Downgrade"
+    code = "tls-downgraded"
+    title = "TLS Downgrade"
 
 
 class LogRolledBackError(VerificationError):
     """The server returned a shorter log than this client has already verified."""
 
-    code, title = "log-rolled-back", "Log Rolled Back"
+    code = "log-rolled-back"
+    title = "Log Rolled Back"
 
 
 class RoomMissingError(VerificationError):
@@ -247,13 +279,15 @@ class RoomMissingError(VerificationError):
     up to their removal.
     """
 
-    code, title = "room-missing", "Room Missing"
+    code = "room-missing"
+    title = "Room Missing"
 
 
 class LogForkedError(VerificationError):
     """The server returned a log that diverges from the one this client has already verified."""
 
-    code, title = "log-forked", "Log Forked"
+    code = "log-forked"
+    title = "Log Forked"
 
 
 # A single sender can cause the three errors above. These are raised if the server's own logs show the fault.
@@ -274,79 +308,92 @@ class LostRoomError(RoomMissingError, RollbackError):
 class LogInvalidError(VerificationError):
     """The server returned a record that does not verify or violates the log's rules."""
 
-    code, title = "log-invalid", "Invalid Log"
+    code = "log-invalid"
+    title = "Invalid Log"
 
 
 class SealedKeyMissingError(VerificationError):
     """The server withholds a room key that was sealed to this identity."""
 
-    code, title = "sealed-key-missing", "Sealed Key Missing"
+    code = "sealed-key-missing"
+    title = "Sealed Key Missing"
 
 
 class SealedKeyInvalidError(VerificationError):
     """A sealed key cannot be decrypted or does not match the key commitment in its record."""
 
-    code, title = "sealed-key-invalid", "Invalid Sealed Key"
+    code = "sealed-key-invalid"
+    title = "Invalid Sealed Key"
 
 
 class UserKeyUnreadableError(SealedKeyInvalidError):
     """A room key was sealed to a user key that another of the user's devices published without sharing it."""
 
-    code, title = "user-key-unreadable", "Unreadable User Key"
+    code = "user-key-unreadable"
+    title = "Unreadable User Key"
 
 
 class HistoryUnreadableError(VerificationError):
     """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
 
-    code, title = "history-unreadable", "History Unreadable"
+    code = "history-unreadable"
+    title = "History Unreadable"
 
 
 class FrameInvalidError(VerificationError):
     """A frame is malformed, has an invalid signature or sender, or cannot be decrypted."""
 
-    code, title = "frame-invalid", "Invalid Frame"
+    code = "frame-invalid"
+    title = "Invalid Frame"
 
 
 class DeviceUnknownError(FrameInvalidError):
     """A frame's signer is not in the directory: the frame is forged, or the server hides a new device."""
 
-    code, title = "device-unknown", "Unknown Device"
+    code = "device-unknown"
+    title = "Unknown Device"
 
 
 class EpochHiddenError(VerificationError):
     """A frame uses an epoch that is missing from the server's log. The server may be hiding a removal."""
 
-    code, title = "epoch-hidden", "Hidden Epoch"
+    code = "epoch-hidden"
+    title = "Hidden Epoch"
 
 
 class FrameReplayedError(VerificationError):
     """A frame was delivered twice or moved to another position in the stream."""
 
-    code, title = "frame-replayed", "Frame Replayed"
+    code = "frame-replayed"
+    title = "Frame Replayed"
 
 
 class FrameReorderedError(VerificationError):
     """A frame was delivered after later frames of the same session."""
 
-    code, title = "frame-reordered", "Frame Out of Order"
+    code = "frame-reordered"
+    title = "Frame Out of Order"
 
 
 class OldEpochError(VerificationError):
     """A frame uses a room key from before a removal that its sender knew about."""
 
-    code, title = "old-epoch", "Outdated Epoch"
+    code = "old-epoch"
+    title = "Outdated Epoch"
 
 
 class SignalStaleError(VerificationError):
     """A signal's timestamp is outside the accepted window: it was delayed, or a clock is wrong."""
 
-    code, title = "signal-stale", "Stale Signal"
+    code = "signal-stale"
+    title = "Stale Signal"
 
 
 class BlobInvalidError(VerificationError):
     """A blob or its manifest was modified, truncated, extended or swapped."""
 
-    code, title = "blob-invalid", "Invalid Blob"
+    code = "blob-invalid"
+    title = "Invalid Blob"
 
 
 # Other local errors, never sent over HTTP
@@ -358,7 +405,8 @@ class UnrecognizedError(UnibusError):
     `status` is the one that the node sent. `extra` has the node's code as `problem`.
     """
 
-    code, title = "unrecognized", "Unrecognized Error"
+    code = "unrecognized"
+    title = "Unrecognized Error"
     status = 500
 
 
@@ -369,13 +417,15 @@ class UnrecognizedUnavailableError(UnrecognizedError, UnavailableError):
 class BackupInvalidError(UnibusError):
     """A backup is modified, truncated, inconsistent, or not signed by an admin of its bus."""
 
-    code, title = "backup-invalid", "Invalid Backup"
+    code = "backup-invalid"
+    title = "Invalid Backup"
 
 
 class UnreachableError(UnavailableError):
     """The daemon cannot be reached or did not respond."""
 
-    code, title = "unreachable", "Server Unreachable"
+    code = "unreachable"
+    title = "Server Unreachable"
 
 
 class ProxyTimeoutError(UnreachableError):
@@ -385,13 +435,15 @@ class ProxyTimeoutError(UnreachableError):
 class StartupError(UnibusError):
     """The daemon cannot start. The message says what to change."""
 
-    code, title = "startup-failed", "Startup Failed"
+    code = "startup-failed"
+    title = "Startup Failed"
 
 
 class ConfigurationError(StartupError):
     """The daemon's settings are invalid or do not fit its data directory, so another attempt would fail too."""
 
-    code, title = "configuration-invalid", "Invalid Configuration"
+    code = "configuration-invalid"
+    title = "Invalid Configuration"
 
 
 _BY_STATUS: Mapping[int, tuple[type[UnibusError], ...]] = {

@@ -7,6 +7,8 @@ the exact cause.
 from collections.abc import Mapping
 from typing import ClassVar
 
+from unibus._remedies import Advice, Remedy
+
 __all__ = [
     "AccessError",
     "BusRestoredError",
@@ -48,11 +50,14 @@ class UnibusError(Exception):
 
     code: ClassVar[str] = "internal"
     title: ClassVar[str] = "Internal Server Error"
-    _default_message: ClassVar[str] = ""
+    _default_message: ClassVar[str | Advice] = ""
+    _default_remedy: ClassVar[Remedy] = Remedy.REPORT  # for a message that is only text, such as one from a node
 
-    def __init__(self, message: str = "", /, **extra: object) -> None:
-        super().__init__(message or self._default_message or self.title)
+    def __init__(self, message: str | Advice = "", /, **extra: object) -> None:
+        message = message or self._default_message or self.title
+        super().__init__(str(message))
         self.extra: Mapping[str, object] = extra
+        self._advice = message if isinstance(message, Advice) else Advice(message, self._default_remedy)
 
     @property
     def message(self) -> str:
@@ -63,59 +68,71 @@ class UnibusError(Exception):
 class InvalidInputError(UnibusError):
     """The call cannot succeed as it is, for example because a handle or a name is malformed. Correct it."""
 
-    code, title = "invalid-input", "Invalid Input"
+    code = "invalid-input"
+    title = "Invalid Input"
 
 
 class TooLargeError(InvalidInputError):
     """A payload exceeds its size limit. Send less, or upload large data as a blob."""
 
-    code, title = "too-large", "Content Too Large"
+    code = "too-large"
+    title = "Content Too Large"
+    _default_remedy = Remedy.SEND_LESS
 
 
 class ConstraintError(InvalidInputError):
     """The change conflicts with the current state, such as a handle that is taken. Check the state first."""
 
-    code, title = "constraint-violated", "Constraint Violated"
+    code = "constraint-violated"
+    title = "Constraint Violated"
 
 
 class LimitReachedError(InvalidInputError):
     """A count, such as members per room, is at its limit. Remove something first."""
 
-    code, title = "limit-reached", "Limit Reached"
+    code = "limit-reached"
+    title = "Limit Reached"
+    _default_remedy = Remedy.STAY_WITHIN_LIMIT
 
 
 class QuotaExceededError(InvalidInputError):
     """A storage quota is used up, or a file does not fit on the bus. Delete blobs or shorten retention."""
 
-    code, title = "quota-exceeded", "Quota Exceeded"
+    code = "quota-exceeded"
+    title = "Quota Exceeded"
+    _default_remedy = Remedy.FREE_SPACE
 
 
 class AccessError(UnibusError):
     """The bus refuses this identity, invite or action. Retrying does not help: ask an admin or the room's owner."""
 
-    code, title = "access-denied", "Access Denied"
+    code = "access-denied"
+    title = "Access Denied"
 
 
 class UnknownUserError(AccessError):
     """This device or its user is revoked, or was never added. Stop, and enrol again."""
 
-    code, title = "unknown-user", "Unknown User"
-    _default_message = (
-        "this identity is unknown to the bus or was revoked: with an invite from an admin, run unibus join TOKEN; "
-        "if only this device was revoked, link it again from another one, or run unibus recovery use"
-    )
+    code = "unknown-user"
+    title = "Unknown User"
+    _default_message = Advice("this identity is unknown to the bus or was revoked", Remedy.ENROL_AGAIN)
+    _default_remedy = Remedy.ENROL_AGAIN
 
 
 class ForbiddenError(AccessError):
     """The user's role does not allow the action. Ask an admin or the room's owner for another role."""
 
-    code, title = "forbidden", "Forbidden"
+    code = "forbidden"
+    title = "Forbidden"
+    _default_remedy = Remedy.ASK_FOR_ROLE
 
 
 class NotFoundError(AccessError):
     """A room, user, message or blob does not exist, or this user may not see it. Check the name and the membership."""
 
-    code, title = "not-found", "Not Found"
+    code = "not-found"
+    title = "Not Found"
+    _default_remedy = Remedy.CHECK_NAME
 
 
 class UnavailableError(UnibusError):
@@ -124,7 +141,9 @@ class UnavailableError(UnibusError):
     After a timeout the call may have taken effect, so check before repeating it.
     """
 
-    code, title = "unavailable", "Unavailable"
+    code = "unavailable"
+    title = "Unavailable"
+    _default_remedy = Remedy.RETRY
 
     @property
     def retry_after(self) -> float | None:
@@ -136,19 +155,22 @@ class UnavailableError(UnibusError):
 class RateLimitedError(UnavailableError):
     """This user or address exceeded a rate limit. Wait for `retry_after`, and slow down."""
 
-    code, title = "rate-limited", "Too Many Requests"
+    code = "rate-limited"
+    title = "Too Many Requests"
 
 
 class VerificationError(UnibusError):
     """The server or a sender is faulty or malicious. Do not retry: stop, keep the logs and investigate."""
 
-    code, title = "verification-failed", "Verification Failed"
+    code = "verification-failed"
+    title = "Verification Failed"
 
 
 class CertificateRejectedError(VerificationError):
     """The node's TLS certificate is expired, for another host, or from an untrusted CA. Check the URL and the CA."""
 
-    code, title = "certificate-rejected", "Certificate Rejected"
+    code = "certificate-rejected"
+    title = "Certificate Rejected"
 
 
 class RollbackError(VerificationError):
@@ -157,11 +179,14 @@ class RollbackError(VerificationError):
     If the operator confirms that a backup was restored, run `unibus rollback accept` and retry.
     """
 
+    _default_remedy = Remedy.ACCEPT_ROLLBACK
+
 
 class FrameMissingError(VerificationError):
     """Stored messages were lost or withheld. Later ones are still delivered; ask the senders to repeat the rest."""
 
-    code, title = "frame-missing", "Frames Missing"
+    code = "frame-missing"
+    title = "Frames Missing"
 
 
 class BusRestoredError(FrameMissingError):
@@ -171,19 +196,22 @@ class BusRestoredError(FrameMissingError):
 class RequestError(UnibusError):
     """A request to another member got no reply. The subclass says why."""
 
-    code, title = "request-failed", "Request Failed"
+    code = "request-failed"
+    title = "Request Failed"
 
 
 class ReplyTimeoutError(RequestError):
     """No reply arrived in time, although the member may have handled the request. Allow more time."""
 
-    code, title = "reply-timeout", "Reply Timeout"
+    code = "reply-timeout"
+    title = "Reply Timeout"
 
 
 class NoRespondersError(RequestError):
     """The member is not listening for requests. Start their program, or send a message, which is stored."""
 
-    code, title = "no-responders", "No Responders"
+    code = "no-responders"
+    title = "No Responders"
 
 
 class RequestDeclinedError(RequestError):
@@ -193,7 +221,8 @@ class RequestDeclinedError(RequestError):
         reason: The member's explanation, which may be empty.
     """
 
-    code, title = "declined", "Request Declined"
+    code = "declined"
+    title = "Request Declined"
 
     def __init__(self, message: str = "", /, *, reason: str = "", **extra: object) -> None:
         super().__init__(message, **extra)
@@ -203,25 +232,29 @@ class RequestDeclinedError(RequestError):
 class WrongUrlError(UnibusError):
     """Another web site or protocol responded at the URL. Check its scheme, port and path, and any proxy."""
 
-    code, title = "wrong-url", "Wrong URL"
+    code = "wrong-url"
+    title = "Wrong URL"
 
 
 class UpgradeRequiredError(UnibusError):
     """A newer unibus wrote a file or a token, or raised a log's level. The data is intact; upgrade to use it."""
 
-    code, title = "upgrade-required", "Upgrade Required"
+    code = "upgrade-required"
+    title = "Upgrade Required"
 
 
 class KeyStoreError(UnibusError):
     """An identity, profile or state file is missing, invalid, or readable by others. Check the file and its disk."""
 
-    code, title = "key-store", "Key Store Error"
+    code = "key-store"
+    title = "Key Store Error"
 
 
 class CursorInUseError(UnibusError):
     """Another reader is using this durable cursor. Stop it, or choose another name."""
 
-    code, title = "cursor-in-use", "Cursor In Use"
+    code = "cursor-in-use"
+    title = "Cursor In Use"
 
 
 class JobError(UnibusError):
@@ -233,7 +266,8 @@ class JobError(UnibusError):
         retry: Whether the job may use its remaining attempts.
     """
 
-    code, title = "job-failed", "Job Failed"
+    code = "job-failed"
+    title = "Job Failed"
 
     def __init__(self, message: str = "", /, *, retry: bool = True, **extra: object) -> None:
         super().__init__(message, **extra)

@@ -118,7 +118,6 @@ def _python_texts(path: Path) -> Iterator[Text]:
 def texts() -> list[Text]:
     python = (text for path in SOURCE.rglob("*.py") for text in _python_texts(path))
     pages = (path for suffix in ("js", "html") for path in SOURCE.rglob(f"*.{suffix}") if "vendor" not in path.parts)
-    pages = (path for path in pages if path.name != "advice.js")  # it has patterns of the advice that it removes
     return [
         *(text for text in python if not _KEY_LABEL.fullmatch(text.value)),
         *(Text(path, re.sub(r"(?s)<style.*?</style>", "", path.read_text()), is_message=True) for path in pages),

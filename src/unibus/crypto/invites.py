@@ -14,6 +14,7 @@ import re
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
+from unibus._remedies import Advice, Remedy
 from unibus._util.versions import check_prefix
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript, unb64u
@@ -79,13 +80,13 @@ class DecodedToken(InviteToken):
     def check_kind(self, *, link: bool) -> None:
         """Raise `InvalidInputError` unless this is a link token if `link` is set, and an invite otherwise."""
         if link and not self.user:
-            raise InvalidInputError("this is an invite for a new user, not a link token: join with it instead")
+            raise InvalidInputError(Advice("this is an invite for a new user, not a link token", Remedy.JOIN_INSTEAD))
         if self.user and not link:
-            raise InvalidInputError(
+            failure = (
                 f"this is a link token, not an invite: it would make this machine a device of {self.handle}, and "
-                "whoever created it could read all your messages. if someone sent it to you, ask for an invite; "
-                "if you created it yourself, use unibus device link"
+                "whoever created it could read all your messages"
             )
+            raise InvalidInputError(Advice(failure, Remedy.LINK_INSTEAD))
 
     def prove(self, device: nkeys.DeviceId) -> str:
         """Return the signature, in base64url, that lets `device` redeem this invite."""

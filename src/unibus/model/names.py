@@ -7,6 +7,7 @@ normalized: they are valid as given, or rejected.
 import re
 import unicodedata
 
+from unibus._remedies import Advice, Remedy
 from unibus.errors import InvalidInputError
 
 HANDLE = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
@@ -110,12 +111,12 @@ def check_room_name(text: str) -> str:
         InvalidInputError: The name is invalid.
     """
     if text.startswith(DIRECT_PREFIX):
-        raise InvalidInputError(f"only direct rooms start with @, so {text!r} is not allowed: see unibus send @HANDLE")
+        raise InvalidInputError(
+            Advice(f"only direct rooms start with @, so {text!r} is not allowed", Remedy.SEND_DIRECTLY)
+        )
     has_invalid_chars = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
     if not is_valid_room_name(text) or has_invalid_chars or text != unicodedata.normalize("NFC", text):
-        raise InvalidInputError(
-            f"a room name must be 1 to {MAX_ROOM_NAME} printable characters (Unicode NFC) without surrounding spaces"
-        )
+        raise InvalidInputError(Advice("invalid room name", Remedy.CORRECT_ROOM_NAME, limit=MAX_ROOM_NAME))
     if ROOM_ID.fullmatch(text):
         raise InvalidInputError("a room name must not look like a room id (26 characters of a-z and 2-7)")
     return text

@@ -89,6 +89,13 @@ async def test_invalid_calls_are_rejected(http: ClientSession, path: str, body: 
         assert response.status == status
 
 
+async def test_rule_that_the_node_enforces_is_worded_for_the_page(http: ClientSession) -> None:
+    room = await call(http, "rooms", name="last-owner")
+    async with http.post(f"/api/rooms/{room}/leave", json={}) as response:
+        assert response.status == 422
+        assert (await response.json())["message"].endswith("or choose Archive the room")
+
+
 @pytest.mark.parametrize("name", ["a.svg", "a.html"])
 async def test_active_content_is_never_served_with_its_type(http: ClientSession, name: str) -> None:
     files = f"/api/rooms/{await call(http, 'rooms', name=name)}/files"

@@ -152,6 +152,11 @@ async def test_member_cannot_get_active_content_served(ui: Interface, phone: Cli
     assert not re.search(r"""caches|indexedDB|["']fetch["']""", (STATIC / "phone/worker.js").read_text())
 
 
+async def test_error_says_what_needs_the_computer(phone: ClientSession) -> None:
+    async with phone.post("/api/direct", json={"handle": "nobody"}) as response:
+        assert (await response.json())["message"] == "there is no user 'nobody': see People (on your computer)"
+
+
 async def test_thief_has_only_the_routes_of_chat(phone: ClientSession) -> None:
     reachable = set()
     for method, path in ROUTES:

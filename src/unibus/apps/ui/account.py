@@ -8,6 +8,7 @@ from unibus._facade import DecodedToken
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import Revocation
 from unibus.apps.ui.views.state import LinkingView
+from unibus.apps.ui.wording import describe_error
 from unibus.errors import ConstraintError, NotFoundError, UnibusError
 from unibus.profiles import init_profile, join_profile, link_profile, recover_profile, resolve_profile
 
@@ -68,7 +69,7 @@ class Account:
         try:
             self._use((await link_profile(token, show_digits, **options)).profile)
         except UnibusError as error:
-            self.linking = LinkingView(error=error.message)
+            self.linking = LinkingView(error=describe_error(error, "local"))
 
     async def cancel_linking(self) -> None:
         """Stop waiting for the other device's approval."""

@@ -37,7 +37,7 @@ from unibus.apps.ui.public import (
 from unibus.apps.ui.routes.table import BROWSER, SPOOL
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
-from unibus.apps.ui.trust import explain_plainly
+from unibus.apps.ui.wording import describe_error
 from unibus.errors import InvalidInputError, KeyStoreError, TooLargeError, UnibusError
 
 # For each user.
@@ -54,7 +54,7 @@ def _plain_errors() -> Iterator[None]:
         yield
     except UnibusError as error:
         _log.info("a hosted user's request failed: %r", error.message)
-        raise type(error)(explain_plainly(error)) from error
+        raise type(error)(describe_error(error, "hosted")) from error
     except web.HTTPRequestEntityTooLarge as error:
         raise TooLargeError("this is too long: send it in parts, or as a file") from error
 

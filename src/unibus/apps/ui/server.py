@@ -13,6 +13,7 @@ import threading
 import webbrowser
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from copy import copy
 from pathlib import Path
 
 from aiohttp import web
@@ -30,9 +31,10 @@ from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.phones.webpush import PushSender
 from unibus.apps.ui.public import PublicAccess, PublicGuard, PublicOptions
 from unibus.apps.ui.routes import routes
-from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, PUBLIC_ORIGIN, SESSION
+from unibus.apps.ui.routes.table import BROWSER, LAUNCH, ON_STOP, PUBLIC_ORIGIN, SESSION
 from unibus.apps.ui.session import Session
-from unibus.errors import VerificationError
+from unibus.apps.ui.wording import describe_error
+from unibus.errors import UnibusError, VerificationError
 
 HOST = "127.0.0.1"  # not localhost, which may resolve to another user's listener on ::1
 STATIC = Path(__file__).parent / "static"
@@ -160,7 +162,7 @@ def _create_app(guard: Middleware, index: str, headers: dict[str, str]) -> web.A
         response.headers.update(headers)
         response.headers["Cache-Control"] = "no-cache" if _is_public(request) else "no-store"
 
-    app = web.Application(middlewares=[error_middleware, guard, _report_verification_errors])
+    app = web.Application(middlewares=[error_middleware, guard, _word_errors, _report_verification_errors])
     app.router.add_get("/", get_index, name="index")
     app.router.add_get("/images.css", _get_images, name="images")
     app.router.add_get("/static/{name:.+}", _get_static_file, name="static")
@@ -197,6 +199,19 @@ def _guard(token: str, session: Session) -> Middleware:
         return await handler(request)
 
     return guard
+
+
+@web.middleware
+async def _word_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Give errors the page's wording. `hosting` does that for hosted users, also before they have a session."""
+    try:
+        return await handler(request)
+    except UnibusError as error:
+        if SESSION not in request or request[SESSION].hosted:
+            raise
+        worded = copy(error)  # the client may raise the original again
+        worded.args = (describe_error(error, "phone" if BROWSER in request else "local"),)
+        raise worded from error
 
 
 @web.middleware

@@ -12,6 +12,7 @@ from typing import get_args
 from yarl import URL
 
 from unibus._errors import InviteUnknownError
+from unibus._remedies import Advice, Remedy
 from unibus.client._admin.backup import fetch_backup, verify_node
 from unibus.client._context import ClientContext
 from unibus.client._http.health import NodeHealth, check_node
@@ -255,7 +256,7 @@ class Admin:
 
         def withdraw() -> InviteWithdraw:
             if key not in self._context.directory.invites:  # keep `key` out of the error: it may be a secret token
-                raise InviteUnknownError("there is no such invite: see unibus user invites")
+                raise InviteUnknownError(Advice("there is no such invite", Remedy.LIST_INVITES))
             return InviteWithdraw(invite=key)
 
         await self._append(withdraw)

@@ -19,6 +19,7 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus._errors import LogRolledBackError, NonceReplayedError, ServerTimeoutError, UnreachableError, WrongBusError
+from unibus._remedies import Advice, Remedy
 from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
 from unibus.client._http.nodes import NodePool, parse_urls
@@ -333,8 +334,7 @@ class ControlApi:
                     await asyncio.sleep(delay)
         except TimeoutError:
             raise retries.best_error or UnreachableError(
-                f"request to {nodes.current} timed out after {self.timeout:g} s; "
-                "check the network connection and `unibus health`"
+                Advice(f"request to {nodes.current} timed out after {self.timeout:g} s", Remedy.CHECK_NETWORK)
             ) from None
 
     async def _attempt(

@@ -3,6 +3,7 @@
 from yarl import URL
 
 from unibus._errors import NO_DATA_ADVICE, UnreachableError
+from unibus._remedies import Advice, Remedy
 from unibus.errors import ConstraintError, NotFoundError
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import reduce_directory
@@ -12,7 +13,7 @@ from unibus.model.records import read_record
 def claimed_bus_id(view: BusView) -> str:
     """Return the id that a node reports. Raises `NotFoundError` if its bus is not initialized."""
     if view.bus is None:
-        raise NotFoundError(f"this bus has no users yet; its operator must run `unibus init HANDLE`; {NO_DATA_ADVICE}")
+        raise NotFoundError(Advice("this bus has no users yet", Remedy.CREATE_BUS, caution=NO_DATA_ADVICE))
     return view.bus
 
 

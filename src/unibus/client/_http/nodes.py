@@ -13,6 +13,7 @@ from ipaddress import IPv6Address, ip_address
 
 from yarl import URL
 
+from unibus._remedies import Advice, Remedy
 from unibus.errors import InvalidInputError
 from unibus.model.addresses import BASE_PATH, try_parse_url
 
@@ -24,11 +25,15 @@ _HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # yarl also accepts shell metacharacte
 def parse_url(text: str) -> URL:
     """Parse and validate a node's base URL."""
     if (url := try_parse_url(text)) is None:
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
+        raise _invalid_url_error(text)
     extra_parts = url.user or url.password or not BASE_PATH.fullmatch(url.raw_path) or url.query_string or url.fragment
     if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
+        raise _invalid_url_error(text)
     return url.with_path(url.raw_path.rstrip("/") + "/")
+
+
+def _invalid_url_error(text: object) -> InvalidInputError:
+    return InvalidInputError(Advice(f"invalid node URL {text!r}", Remedy.CORRECT_URL, address=repr(text)))
 
 
 def format_url(node: URL) -> str:
@@ -48,7 +53,7 @@ def parse_urls(text: str) -> tuple[URL, ...]:
         InvalidInputError: A URL is invalid, there are too many, or their schemes differ.
     """
     if not isinstance(text, str):  # typically None from an unset environment variable
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
+        raise _invalid_url_error(text)
     urls = tuple(dict.fromkeys(parse_url(part.strip()) for part in text.split(",")))
     if len(urls) > MAX_NODES:
         raise InvalidInputError(f"too many node URLs: {len(urls)} (at most {MAX_NODES})")

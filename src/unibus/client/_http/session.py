@@ -18,6 +18,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import NonceUnknownError, RestoreCooldownError, UnreachableError, UnrecognizedError, describe_errno
+from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import check_loop, running_loop
 from unibus.client._http.nodes import MAX_NODES, endpoint_url
 from unibus.client._http.proxy import proxy_for
@@ -78,19 +79,19 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnibusEr
         return (WrongUrlError if cause.reason in _NOT_TLS else UnreachableError)(
             f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://"
         )
-    kind: type[UnibusError] = UnreachableError
-    hint = "is the daemon (unibus-membershipd) running there?"
+    return _unreachable_error(url, cause, disconnected=disconnected)
+
+
+def _unreachable_error(url: URL, cause: BaseException, *, disconnected: bool) -> UnibusError:
+    failure = f"cannot reach {str(url).rstrip('/')}"
     if disconnected:
-        reason = "connection closed by the server"
-        hint += " if it has TLS, use https://"
-    elif isinstance(cause, OSError):
+        return UnreachableError(Advice(f"{failure}: connection closed by the server", Remedy.START_NODE_OR_USE_TLS))
+    if isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
+        return WrongUrlError(f"{failure}: the response is not HTTP; use the daemon's HTTP port, not the NATS port")
+    reason = str(cause)
+    if isinstance(cause, OSError):
         reason = describe_errno(cause) or "timed out"  # TimeoutError has no message
-    elif isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
-        reason, kind = "the response is not HTTP", WrongUrlError
-        hint = "use the daemon's HTTP port, not the NATS port"
-    else:
-        reason = str(cause)
-    return kind(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
+    return UnreachableError(Advice(f"{failure}: {reason}", Remedy.START_NODE))
 
 
 def _proxy_error(

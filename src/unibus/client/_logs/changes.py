@@ -16,6 +16,7 @@ from math import inf
 from pydantic import ValidationError
 
 from unibus._errors import HeadConflictError
+from unibus._remedies import Advice, Remedy
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.keyring import Keyring
@@ -28,7 +29,14 @@ from unibus.crypto.invites import DecodedToken
 from unibus.crypto.nkeys import DeviceId
 from unibus.crypto.recovery import recovery_identity
 from unibus.crypto.roomkey import KEY_BYTES, EpochRef, commitment, link, seal_to, sealed_digest
-from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnknownUserError, VerificationError
+from unibus.errors import (
+    ConstraintError,
+    InvalidInputError,
+    NotFoundError,
+    UnibusError,
+    UnknownUserError,
+    VerificationError,
+)
 from unibus.model.bodies import (
     BusCreate,
     DeviceRequest,
@@ -224,9 +232,7 @@ class LogWriter:
             self._replica.directory.recovery_key(self._replica.user),
         )
         if current is None or current.id != identity.device:
-            raise InvalidInputError(
-                "this is not your current recovery code: unibus device list shows when that was made"
-            )
+            raise InvalidInputError(Advice("this is not your current recovery code", Remedy.CHECK_RECOVERY_DATE))
         return identity
 
     async def append(
@@ -290,9 +296,29 @@ class LogWriter:
                         # That node now holds back the other writer, who may go on through another one.
                         self._api.nodes.demote(self._api.nodes.current)
                     raise
+            except ConstraintError:
+                self._raise_broken_rule(change)
+                raise
             await self._confirm(change)
 
         await retry_on_conflict(attempt)
+
+    def _raise_broken_rule(self, change: SignedChange) -> None:
+        """Raise the error of the rule that a refused change breaks, if the verified log shows one.
+
+        All rules share one code, so the node's error does not tell which remedy applies.
+        """
+        record = read_record(change.record)
+        state = self._replica.get_state(change.log)
+        try:
+            if isinstance(state, VerifiedRoom):
+                state.check(record, self._replica.directory)
+            elif state is not None:
+                state.check(record)
+        except ConstraintError:
+            raise
+        except UnibusError:
+            return  # the log has grown since the change was signed, for example
 
     async def _confirm(self, change: SignedChange) -> None:
         """Read the record back. If the server only pretended to store a removal, the old key would stay in use."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
+from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.invitations import fetch_invitations
@@ -36,10 +37,10 @@ def find_user(directory: DirectoryState, handle: str, among: Collection[str] | N
         candidate = directory.by_handle(handle) or users.get(handle)
         if candidate is not None and candidate.revoked is None:
             return candidate
-        raise NotFoundError(f"there is no user {handle!r}: see unibus user list")
+        raise NotFoundError(Advice(f"there is no user {handle!r}", Remedy.LIST_USERS))
     member = directory.owner_of(handle) or users.get(handle)
     if member is None or member.user not in among:
-        raise NotFoundError(f"{handle!r} is not in this room: see unibus room show ROOM")
+        raise NotFoundError(Advice(f"{handle!r} is not in this room", Remedy.LIST_MEMBERS))
     return member
 
 
@@ -100,33 +101,30 @@ class RoomResolver:
         elif rooms := await self.find(name):
             if len(rooms) == 1:
                 return rooms[0]
-            raise NotFoundError(
-                f"several of your rooms are called {name!r}: use an id ({', '.join(room.id for room in rooms)}), "
-                f"or {how_to_free_name('ID')}"
-            )
+            failure = f"several of your rooms are called {name!r}"
+            ids = ", ".join(room.id for room in rooms)
+            raise NotFoundError(Advice(failure, Remedy.FREE_ROOM_NAME, alternative=f"use an id ({ids})", room="ID"))
         invitations = [item for item in await fetch_invitations(self._api, self._replica) if item.name == name]
         if len(invitations) == 1:
             raise not_accepted_error(name, invitations[0].room_id, invitations[0].inviter)
         if invitations:
-            raise NotFoundError(f"you have accepted none of the invitations to {name!r}: see unibus room invitations")
+            raise NotFoundError(
+                Advice(f"you have accepted none of the invitations to {name!r}", Remedy.LIST_INVITATIONS)
+            )
         raise NotFoundError(f"you are not in a room called {name!r}: see unibus room list")
 
     async def check_unused(self, name: str) -> None:
         """Raise InvalidInputError if this identity is in a room called `name`."""
         if rooms := await self.find(name):
+            failure = f"you are already in a room called {name!r}"
             raise InvalidInputError(
-                f"you are already in a room called {name!r}: choose another name, or {how_to_free_name(rooms[0].id)}"
+                Advice(failure, Remedy.FREE_ROOM_NAME, alternative="choose another name", room=rooms[0].id)
             )
 
 
 def choose_direct_room(rooms: Iterable[VerifiedRoom]) -> VerifiedRoom | None:
     """Pick the direct room that neither of two users has left, or else their latest."""
     return max(rooms, key=lambda room: (len(room.roles) + len(room.invitations), room.created, room.id), default=None)
-
-
-def how_to_free_name(room_id: str) -> str:
-    """Return advice for an error message."""
-    return f"free the name with unibus room leave {room_id} (its last owner must archive it first)"
 
 
 def _log_missing(error: VerificationError) -> None:

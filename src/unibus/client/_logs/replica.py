@@ -48,6 +48,7 @@ from unibus._errors import (
     RoomMissingError,
     ShortenedLogError,
 )
+from unibus._remedies import Advice, Remedy
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
 from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
@@ -535,10 +536,8 @@ def _list_devices(directory: Directory, device: DeviceId) -> dict[str, str | Non
 
 def not_accepted_error(name: str, room: str, inviter: str) -> NotFoundError:
     """Return the error for using a room to which this identity is only invited."""
-    return NotFoundError(
-        f"{inviter} invited you to the room {name!r}, but you have not accepted: "
-        f"if you trust them, run unibus room accept {room}"
-    )
+    failure = f"{inviter} invited you to the room {name!r}, but you have not accepted"
+    return NotFoundError(Advice(failure, Remedy.ACCEPT_INVITATION, room=room))
 
 
 def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], trusted_head: Head) -> None:

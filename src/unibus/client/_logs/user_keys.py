@@ -11,6 +11,7 @@ from operator import or_
 from typing import TypedDict
 
 from unibus._errors import SealedKeyInvalidError, UserKeyUnreadableError
+from unibus._remedies import Advice, Remedy
 from unibus.crypto.devices import (
     MAX_LINKED_SEEDS,
     DeviceCard,
@@ -53,10 +54,8 @@ class UserKeys:
         if key.public not in self._keys:
             self._open_all(directory, key.generation)
         if key.public not in self._keys:
-            raise UserKeyUnreadableError(
-                f"cannot open your user key {key.generation}: one of your devices did not share it with this one; "
-                "check unibus device list, and revoke the devices that you do not trust"
-            )
+            failure = f"cannot open your user key {key.generation}: one of your devices did not share it with this one"
+            raise UserKeyUnreadableError(Advice(failure, Remedy.REVIEW_DEVICES))
         return self._keys[key.public]
 
     def add_device(self, directory: DirectoryState, card: DeviceCard, name: str | None) -> DeviceAdd:

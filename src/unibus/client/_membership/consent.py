@@ -4,11 +4,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 
+from unibus._remedies import Advice, Remedy
 from unibus.client._context import ClientContext
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.lookalikes import skeletons
-from unibus.client._logs.naming import choose_direct_room, find_user, how_to_free_name
+from unibus.client._logs.naming import choose_direct_room, find_user
 from unibus.crypto.encoding import b64u
 from unibus.errors import (
     ConstraintError,
@@ -83,16 +84,14 @@ async def _open_invitation(context: ClientContext, invitation: RoomInvitation | 
     if context.room_log(room.id).name != invitation.name or (
         pending and context.directory.handle_of(pending.inviter) != invitation.inviter
     ):
-        raise NotFoundError(
-            f"room {room.id} has no invitation to {invitation.name!r} from {invitation.inviter}: "
-            "see unibus room invitations"
-        )
+        failure = f"room {room.id} has no invitation to {invitation.name!r} from {invitation.inviter}"
+        raise NotFoundError(Advice(failure, Remedy.LIST_INVITATIONS))
     return room
 
 
 def _find_by_name(name: str, invitations: Sequence[RoomInvitation]) -> RoomInvitation:
     if not any(item.name == name for item in invitations):
-        raise NotFoundError(f"you have no invitation to a room called {name!r}: see unibus room invitations")
+        raise NotFoundError(Advice(f"you have no invitation to a room called {name!r}", Remedy.LIST_INVITATIONS))
     keys = skeletons(name)
     matches = [item for item in invitations if keys & skeletons(item.name)]
     if len(matches) > 1:
@@ -122,10 +121,8 @@ def _check_distinct(name: str, rooms: Mapping[str, str]) -> None:
         raise InvalidInputError(f"cannot accept {name!r}, which looks like a direct room but is not one: decline it")
     for other_id, other in rooms.items():
         if keys & skeletons(other):
-            raise InvalidInputError(
-                f"cannot accept {name!r}, which could be mistaken for your room {other!r}: "
-                f"decline it, or {how_to_free_name(other_id)}"
-            )
+            failure = f"cannot accept {name!r}, which could be mistaken for your room {other!r}"
+            raise InvalidInputError(Advice(failure, Remedy.FREE_ROOM_NAME, alternative="decline it", room=other_id))
 
 
 async def _answer(context: ClientContext, room_id: str, body: RoomAccept | RoomLeave) -> None:
@@ -134,7 +131,7 @@ async def _answer(context: ClientContext, room_id: str, body: RoomAccept | RoomL
         if context.user not in room.roles:
             return context.writer.signer().sign_room_record(room, context.directory, body)
         if isinstance(body, RoomLeave):
-            raise ConstraintError(f"you are already a member of {room.name!r}: use unibus room leave {room_id}")
+            raise ConstraintError(Advice(f"you are already a member of {room.name!r}", Remedy.LEAVE_ROOM, room=room_id))
         return None
 
     await context.writer.append(build, room_log(room_id), as_invitee=True)

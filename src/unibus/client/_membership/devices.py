@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import cast
 
 from unibus._errors import RecoveryCodeRequiredError
+from unibus._remedies import Advice, Remedy
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
@@ -200,10 +201,8 @@ class Devices:
         directory, user = self._context.directory, self._context.user
         named, kept = _find_devices(directory, user, names), _find_devices(directory, user, keep)
         if self._entry in named:
-            raise ConstraintError(
-                f"{self._entry.name} is this device, which would know the new key: "
-                "run this on another of your devices, or add one first with unibus device add NAME"
-            )
+            failure = f"{self._entry.name} is this device, which would know the new key"
+            raise ConstraintError(Advice(failure, Remedy.USE_OTHER_DEVICE))
         if both := [device.name for device in named if device in kept]:
             raise InvalidInputError(f"cannot both revoke and keep {', '.join(both)}")
         # If this device revoked it, the user has decided about the devices that it added.
@@ -369,7 +368,7 @@ async def recover(context: ClientContext, name: str, identity: IdentityKeys) -> 
     """
     devices = Devices(context, None)
     if not devices.current.is_recovery:
-        raise ForbiddenError("only a recovery code can revoke all devices: run unibus recovery use")
+        raise ForbiddenError(Advice("only a recovery code can revoke all devices", Remedy.USE_RECOVERY_CODE))
     require_new_name(context.directory, context.user, check_device_name(name))
     require_new_key(context.directory, identity.device)
     await context.writer.replace_user_key(keep=())
@@ -388,4 +387,5 @@ def _find_devices(directory: DirectoryState, user: str, names: Iterable[str]) ->
         return [devices[name] for name in names]
     except KeyError as error:
         handle = directory.handle_of(user)
-        raise NotFoundError(f"{handle} has no device called {error}: see unibus device list {handle}") from None
+        failure = f"{handle} has no device called {error}"
+        raise NotFoundError(Advice(failure, Remedy.LIST_DEVICES, handle=handle)) from None

@@ -19,6 +19,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, TlsDowngradedError, http_status
+from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop, running_loop
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -181,10 +182,8 @@ class ConnectionManager:
     def _request_room(self, room: str, *, write: bool) -> None:
         if self._connection is not None and not self._connection.closed.is_set():
             if not (self._access.may_write if write else self._access.may_subscribe)(room):
-                raise ForbiddenError(
-                    f"you may not {'send to' if write else 'subscribe to'} room {room}: "
-                    f"check your role with `unibus room show {room}`"
-                )
+                action = "send to" if write else "subscribe to"
+                raise ForbiddenError(Advice(f"you may not {action} room {room}", Remedy.CHECK_ROLE, room=room))
             self._connection.replacement_needed.set()
 
     def add_room(self, room: str) -> None:
@@ -300,17 +299,15 @@ class ConnectionManager:
                 # Avoid a reconnect storm, and a busy loop if the server accepts and then drops connections.
                 await asyncio.sleep(next(backoff))
 
-    @property
-    def diagnosis(self) -> str:
-        """The end of a timeout's message: what is known about the cause, and what to do."""
-        return (
-            f"{self.last_error} (run `unibus doctor`)" if self.last_error else "run `unibus health` to check the node"
-        )
+    def diagnose(self, failure: str) -> Advice:
+        """Complete the message of a timeout with what is known about its cause, and what to do."""
+        if self.last_error:
+            return Advice(f"{failure}; {self.last_error}", Remedy.DIAGNOSE_CONNECTION)
+        return Advice(failure, Remedy.CHECK_NODE)
 
     def _warn_offline(self) -> None:
-        outage_log().warn_offline(
-            f"no connection to the bus for {self._warn_after:g} s, still trying; {self.diagnosis}"
-        )
+        advice = self.diagnose(f"no connection to the bus for {self._warn_after:g} s, still trying")
+        outage_log().warn_offline(str(advice))
 
     def _cancel_warning(self) -> None:
         if self._warning_timer is not None:

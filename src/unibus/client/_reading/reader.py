@@ -202,7 +202,7 @@ class RoomReader:
                 async with asyncio.timeout_at(deadline):
                     return await self._connections.acquire()
         raise BrokerUnavailableError(
-            f"the room could not be read for {self._context.api.timeout:g} s; {self._connections.diagnosis}"
+            self._connections.diagnose(f"the room could not be read for {self._context.api.timeout:g} s")
         )
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:

@@ -12,6 +12,7 @@ from typing import NamedTuple, Protocol, Unpack
 from weakref import WeakValueDictionary
 
 from unibus._errors import BrokerUnavailableError
+from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import retrieve_exception
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.batching import PublishFuture
@@ -124,10 +125,8 @@ class IdempotentSender:
             async with asyncio.timeout(self._keys.timeout):  # this is part of a send, which has its own timeout
                 await read
         except TimeoutError:
-            raise BrokerUnavailableError(
-                f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key: "
-                "send the message again with the same key, or run `unibus doctor`"
-            ) from None
+            failure = f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key"
+            raise BrokerUnavailableError(Advice(failure, Remedy.RESEND_WITH_KEY)) from None
 
     async def _load(self) -> None:
         for message in await self._room.history(RECENT_MESSAGES, max_bytes=RECENT_BYTES):

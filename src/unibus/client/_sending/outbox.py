@@ -15,6 +15,7 @@ from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
 from unibus._errors import BrokerUnavailableError
+from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
@@ -209,7 +210,7 @@ class Outbox:
 
     def _timeout_error(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(
-            f"the message could not be sent within {self._timeout:g} s; {self._connections.diagnosis}"
+            self._connections.diagnose(f"the message could not be sent within {self._timeout:g} s")
         )
 
     @staticmethod
@@ -218,8 +219,7 @@ class Outbox:
         error = in_flight.rejection
         if error is None:
             return BrokerUnavailableError(
-                "the message was not acknowledged but may be stored; run `unibus health`, "
-                "and check the room before sending it again"
+                Advice("the message was not acknowledged but may be stored", Remedy.CHECK_BEFORE_RESENDING)
             )
         if in_flight.open_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)

@@ -117,8 +117,8 @@ class RoomSignals:
                     return await pending.reply
         except TimeoutError as error:
             connections = self._context.connections
-            cause = f"; {connections.diagnosis}" if connections.last_error else ""
-            raise ReplyTimeoutError(f"{handle} did not reply within {timeout:g} s{cause}") from error
+            failure = f"{handle} did not reply within {timeout:g} s"
+            raise ReplyTimeoutError(connections.diagnose(failure) if connections.last_error else failure) from error
 
     async def listen(self, *, write: bool) -> None:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
@@ -193,7 +193,7 @@ class RoomSignals:
                 await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:
             raise BrokerUnavailableError(
-                f"the signal could not be sent within {SEND_TIMEOUT:g} s; {self._context.connections.diagnosis}"
+                self._context.connections.diagnose(f"the signal could not be sent within {SEND_TIMEOUT:g} s")
             ) from error
 
     async def _prepare(self) -> tuple[BrokerConnection, SealFunction]:

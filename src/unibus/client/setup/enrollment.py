@@ -12,6 +12,7 @@ from itertools import count
 from typing import Any, Unpack
 
 from unibus._errors import NO_DATA_ADVICE, WrongBusError
+from unibus._remedies import Advice, Remedy
 from unibus.client._config.identity_file import NEW_IDENTITY_ADVICE, load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
@@ -250,10 +251,8 @@ async def recover_profile(
                 identity = await asyncio.to_thread(replace_identity, profile.identity)
             revocation = await recover(context, device, identity)
     except UnknownUserError:
-        raise UnknownUserError(
-            f"the bus at {profile.url} does not accept this recovery code: "
-            "it was replaced or is for another bus, or its user was revoked"
-        ) from None
+        failure = f"the bus at {profile.url} does not accept this recovery code"
+        raise UnknownUserError(Advice(failure, Remedy.FIND_CURRENT_RECOVERY_CODE)) from None
     except RollbackError as error:
         advice = f"a device that is newer than the restored backup cannot continue: {NEW_IDENTITY_ADVICE}"
         raise type(error)(f"{error.message}; {advice}") from error

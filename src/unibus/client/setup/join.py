@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUsedError
+from unibus._remedies import Advice, Remedy
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import create_tls_context
@@ -88,7 +89,7 @@ async def redeem_token(
             user, directory = client.user_id, client._context.directory  # noqa: SLF001 - same package
     except UnknownUserError:
         raise invite_error or UnknownUserError(
-            "the server acknowledged the join, but does not list you as a user; tell the person who invited you"
+            Advice("the server acknowledged the join, but does not list you as a user", Remedy.TELL_INVITER)
         ) from None
     invite, final_handle = directory.invites.get(token.key.public), directory.handle_of(user)
     if invite is None or invite.used_by != user or token.user not in {None, user}:
@@ -112,18 +113,17 @@ def _check_handle(actual: str, requested: str | None, reserved: str | None, atte
             f"you have joined as {actual}, but the server falsely claimed that the invite requires this handle"
         )
     if requested not in {None, actual}:
-        raise InvalidInputError(f"you have already joined as {actual}, not {requested}: omit --handle")
+        raise InvalidInputError(Advice(f"you have already joined as {actual}, not {requested}", Remedy.OMIT_HANDLE))
 
 
 def _explain(error: UnibusError, token: DecodedToken) -> UnibusError:
     if token.user is None:
         advice = "someone else has used this invite; tell the person who invited you and ask for a new one"
         return InviteUsedError(advice) if isinstance(error, InviteUsedError) else error
-    again = "use your other device to run unibus device add NAME again"
     if isinstance(error, InviteUsedError):
-        return InviteUsedError(f"another machine has used this token: do not approve it, and {again}")
+        return InviteUsedError(Advice("another machine has used this token", Remedy.REFUSE_AND_REPEAT_LINKING))
     ending = "has expired" if isinstance(error, InviteExpiredError) else "was withdrawn"
-    return type(error)(f"this token {ending}: {again}")
+    return type(error)(Advice(f"this token {ending}", Remedy.REPEAT_LINKING))
 
 
 async def _link(
@@ -160,10 +160,10 @@ async def _join(
     view = await api.get_invite()
     join_handle = view.handle or handle
     if join_handle is None:
-        raise InvalidInputError("this invite does not specify a handle; choose one with --handle")
+        raise InvalidInputError(Advice("this invite does not specify a handle", Remedy.CHOOSE_HANDLE))
     if handle not in {None, join_handle}:
         raise InvalidInputError(
-            f"this invite is for the handle {join_handle}, not {handle}: omit --handle, or ask for another invite"
+            Advice(f"this invite is for the handle {join_handle}, not {handle}", Remedy.OMIT_HANDLE_OR_ASK)
         )
     record = RecordSigner(identity, int(time.time()), secrets.token_bytes).join(token, _head(view), join_handle)
     attempted_handles.append(join_handle)

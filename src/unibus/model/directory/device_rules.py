@@ -7,6 +7,7 @@ the user key in the same record. The recovery key can be revoked only by itself,
 from collections.abc import Collection
 
 from unibus._errors import RecoveryCodeRequiredError
+from unibus._remedies import Advice, Remedy
 from unibus.crypto.devices import DeviceCard
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import ConstraintError, ForbiddenError
@@ -132,17 +133,13 @@ def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
     if not state.is_admin(signer):
         raise ForbiddenError("only an admin can lock a user")
     if body.user == signer:
-        raise ConstraintError("you cannot lock yourself: use unibus device revoke NAME")
+        raise ConstraintError(Advice("you cannot lock yourself", Remedy.REVOKE_DEVICE))
     if not _remaining_keys(state, body.user, body.devices):
-        raise ConstraintError(
-            f"{handle} has no recovery code and could never return: keep a device, or run unibus user revoke {handle}"
-        )
+        failure = f"{handle} has no recovery code and could never return"
+        raise ConstraintError(Advice(failure, Remedy.KEEP_DEVICE_OR_REVOKE_USER, handle=handle))
     if state.is_admin(body.user) and state.recovery_key(body.user) is None:
         # Keeping only a device that no longer exists would revoke an admin without the signer's recovery key.
-        raise ConstraintError(
-            f"{handle} is an admin without a recovery code: "
-            "demote them first, or ask them to run unibus device revoke NAME"
-        )
+        raise ConstraintError(Advice(f"{handle} is an admin without a recovery code", Remedy.DEMOTE_FIRST))
 
 
 def _remaining_keys(state: DirectoryState, user: str, nkeys: Collection[str]) -> set[DeviceId]:

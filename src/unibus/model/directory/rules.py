@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError
+from unibus._remedies import Advice, Remedy
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import ConstraintError, ForbiddenError, UnknownUserError
 from unibus.model.bodies import (
@@ -88,10 +89,8 @@ def _require_assignable_handle(state: DirectoryState, record: Record, handle: st
     _require_free_handle(state, handle)
     invite = state.reservation(handle)
     if invite and invite.inviter != state.user_of(record.device) and not _has_expired(state, invite, record.at):
-        raise ConstraintError(
-            f"the handle {handle} is reserved by an invite from {state.handle_of(invite.inviter)}: "
-            f"choose another, or run `unibus user withdraw {invite.invite}`"
-        )
+        failure = f"the handle {handle} is reserved by an invite from {state.handle_of(invite.inviter)}"
+        raise ConstraintError(Advice(failure, Remedy.WITHDRAW_INVITE, invite=invite.invite))
 
 
 def _check_create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:

@@ -6,6 +6,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from unibus._remedies import Advice, Remedy
 from unibus.crypto.heads import Head
 from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import (
@@ -183,7 +184,7 @@ def _check_leave(context: RuleContext, body: RoomLeave) -> None:
         and not (context.state.archived or context.state.is_direct)
         and not context.has_other_owner(context.signer)
     ):
-        raise ConstraintError("the last owner must name a successor to leave, or archive the room")
+        raise ConstraintError(Advice("the last owner cannot leave", Remedy.NAME_SUCCESSOR))
 
 
 def _check_set_role(context: RuleContext, body: RoomSetRole) -> None:

@@ -1,6 +1,5 @@
 // Requests to the local server.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { reword } from "./advice.js";
 
 const UNAVAILABLE = [502, 503, 504];
 const POLL_MS = 10_000;
@@ -60,8 +59,7 @@ export async function request(path, options) {
     throw new RequestError(`unibus ui is not ${paired ? "reachable" : "running"}`, true);
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ message: response.statusText }));
-  const message = paired ? problem.message : reword(problem.message); // a phone has few of the buttons
-  throw new RequestError(message, UNAVAILABLE.includes(response.status), problem.error);
+  throw new RequestError(problem.message, UNAVAILABLE.includes(response.status), problem.error);
 }
 
 export const get = async (path, signal) => (await request(path, { signal })).json();

@@ -1,6 +1,5 @@
 // The screens before a connection: first run, linking, recovery, connecting, revoked and locked.
 import { useState } from "preact/hooks";
-import { reword } from "./advice.js";
 import { hosting, paired, post } from "./api.js";
 import { Empty, Field, Form, Groups, html, Loading, NameField } from "./components.js";
 import { Recover } from "./devices/recovery-code.js";
@@ -42,7 +41,7 @@ const Digits = ({ digits }) => html`
 const Linking = ({ digits, error }) => html`
   <${Empty} icon="laptop" title=${error ? "This device was not added" : "Add this device"}>
     ${digits && html`<${Digits} digits=${digits} />`}
-    ${error && html`<p role="alert">${capitalize(reword(error))}</p>`}
+    ${error && html`<p role="alert">${capitalize(error)}</p>`}
     ${!error && html`<p role="status" aria-busy="true">${digits ? "Waiting for approval…" : "Contacting the bus…"}</p>`}
     <button class="quiet" onClick=${() => post("setup/cancel")}>${error ? "Start again" : "Cancel"}</button>
   <//>`;
@@ -69,7 +68,7 @@ function Setup({ linking }) {
 
 const Connecting = ({ error }) =>
   error
-    ? html`<${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}><p>${capitalize(reword(error))}</p><p aria-busy="true">Retrying…</p><//>`
+    ? html`<${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}><p>${capitalize(error)}</p><p aria-busy="true">Retrying…</p><//>`
     : html`<${Loading} />`;
 
 const Locked = () => html`

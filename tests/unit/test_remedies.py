@@ -39,7 +39,7 @@ def test_every_remedy_has_both_wordings() -> None:
 
 
 def test_every_remedy_is_used_with_the_arguments_of_its_wordings() -> None:
-    defaults: list[tuple[Remedy, set[str]]] = [(kind._default_remedy, set()) for kind in ALL_ERRORS]
+    defaults = [(kind._default_remedy, set[str]()) for kind in ALL_ERRORS]  # noqa: SLF001
     uses = [*uses_of_remedies(), *defaults]
     assert {remedy for remedy, _ in uses} == set(Remedy)
     for remedy, arguments in uses:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from yarl import URL
 
+from unibus._remedies import Advice, Remedy
 from unibus._util.addresses import BASE_PATH, is_local, try_parse_base_url, try_parse_url
 from unibus.errors import InvalidInputError
 
@@ -23,8 +24,12 @@ def parse_url(text: str) -> URL:
     """Parse and validate a node's base URL."""
     url = try_parse_base_url(text)
     if url is None or not _HOST.fullmatch(url.raw_host or "") or not BASE_PATH.fullmatch(url.raw_path):
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
+        raise _invalid_url_error(text)
     return url.with_path(url.raw_path.rstrip("/") + "/")
+
+
+def _invalid_url_error(text: object) -> InvalidInputError:
+    return InvalidInputError(Advice(f"invalid node URL {text!r}", Remedy.CORRECT_URL, address=repr(text)))
 
 
 def format_url(node: URL) -> str:
@@ -44,7 +49,7 @@ def parse_urls(text: str) -> tuple[URL, ...]:
         InvalidInputError: A URL is invalid, there are too many, or their schemes differ.
     """
     if not isinstance(text, str):  # typically None from an unset environment variable
-        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
+        raise _invalid_url_error(text)
     urls = tuple(dict.fromkeys(parse_url(part.strip()) for part in text.split(",")))
     if len(urls) > MAX_NODES:
         raise InvalidInputError(f"too many node URLs: {len(urls)} (at most {MAX_NODES})")

@@ -1,15 +1,17 @@
 """Run one node for a test, in this process or as a daemon process."""
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from tests.support.clients import BusEndpoint
-from tests.support.daemon import Daemon, fork
+from tests.support.daemon import Daemon, Launcher, fork, fork_as_user
 from tests.support.node_options import node_options
 from tests.support.processes import nats_server_pids, wait_nats_server_exit
+from unibus._loop_thread import LoopThread
 from unibus.server.daemon.node import Node, open_node
 
 
@@ -29,14 +31,29 @@ class RunningBus(BusEndpoint):
         self.environment: dict[str, str] = {}  # for the next start of the process
         super().__init__(f"http://127.0.0.1:{http}", data_dir)
 
+    @property
+    def pid(self) -> int:
+        """The ID of the process."""
+        return self.daemon.process.pid
+
+    @property
+    def banner(self) -> list[str]:
+        """The lines that the process printed at startup, as far as they have been read."""
+        return os.fsdecode(self.daemon.banner).splitlines()
+
     async def start(self) -> None:
         if self._process:
-            process = await fork(self.data_dir, *self._flags, **self._binds, **self.environment)
-            self.daemon = Daemon(process, self.data_dir)
-            self._stack.push_async_callback(self.kill)
-            await self.daemon.wait_ready()
+            await self.launch()
         else:
             self.node = await self._stack.enter_async_context(open_node(self._options))
+
+    async def launch(self, *flags: str, launcher: Launcher = fork) -> Daemon:
+        """Start the process, with additional flags for this run, and wait until it listens."""
+        process = await launcher(self.data_dir, *self._flags, *flags, **self._binds, **self.environment)
+        self.daemon = Daemon(process, self.data_dir)
+        self._stack.push_async_callback(self.kill)
+        await self.daemon.wait_ready()
+        return self.daemon
 
     async def stop(self) -> None:
         """Shut down cleanly, if still running."""
@@ -78,3 +95,22 @@ async def run_bus(
     finally:
         await bus.aclose()
     assert nats_server_pids(data_dir) == []
+
+
+@contextmanager
+def run_bus_sync(home: Path, *flags: str) -> Iterator[RunningBus]:
+    """Run a new node for blocking code, or for tests on several event loops. The daemon must stop cleanly.
+
+    It starts as if a user had run it in `home`, so `unibus init` finds the bootstrap token there. The node's own event
+    loop runs in a thread: do not await its `start`, `stop` or `kill`.
+    """
+    bus = RunningBus(home / "local_files", *flags, process=True)
+    with closing(LoopThread()) as thread:
+        try:
+            daemon = thread.run(bus.launch(launcher=fork_as_user))
+            thread.run(daemon.wait_for_banner(lambda banner: b" init " in banner))
+            yield bus
+            thread.run(bus.stop())
+            assert daemon.process.returncode == 0, daemon.stderr
+        finally:
+            thread.run(bus.aclose())

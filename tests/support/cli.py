@@ -1,4 +1,4 @@
-"""Runs the real `unibus` and daemon programs with an isolated home directory and environment."""
+"""Runs the real `unibus` program with an isolated home directory and environment."""
 
 import json
 import os
@@ -8,7 +8,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Self
+from typing import Any
 
 from click import NoSuchOption
 
@@ -71,7 +71,7 @@ class CliUser:
             stdin=subprocess.PIPE,
             stdout=stdout,
             stderr=subprocess.PIPE,
-            preexec_fn=os.setpgrp,  # noqa: PLW1509 - one thread; a signal must reach this command only
+            process_group=0,  # a signal must reach this command only
         )
 
     def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
@@ -129,50 +129,6 @@ def _build_result(status: int, out: bytes, err: bytes) -> CommandResult:
 def interrupt(process: subprocess.Popen[bytes]) -> None:
     """Send Ctrl-C."""
     process.send_signal(signal.SIGINT)
-
-
-class CliDaemon:
-    """A daemon as a user starts it, in `home`, for tests without an event loop. Others use `run_bus`.
-
-    `banner` contains the lines it printed at startup. As a context manager, it must stop cleanly on exit.
-    """
-
-    def __init__(self, home: Path, *flags: str) -> None:
-        self.data_dir = home / "local_files"
-        self._stdout, write_end = forkserver.pipe()
-        self.process = forkserver.launch(
-            "unibus-membershipd",
-            ["--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0", *flags],
-            home,
-            {"HOME": str(home), "PATH": "/usr/bin:/bin"},
-            (forkserver.DEVNULL, write_end, forkserver.DEVNULL),
-        )
-        self.banner: list[str] = []
-        for line in os.fdopen(self._stdout.fileno(), closefd=False):
-            self.banner.append(line.rstrip("\n"))
-            if " init " in line:
-                break
-        else:
-            self.stop()
-            raise AssertionError("the daemon did not start")
-        (address,) = (line.split()[1] for line in self.banner if line.startswith("  http"))
-        self.url = f"http://{address}"
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        assert self.stop() == 0
-
-    @property
-    def pid(self) -> int:
-        assert self.process.pid is not None
-        return self.process.pid
-
-    def stop(self) -> int:
-        """Send SIGTERM and return the exit status."""
-        self.process.terminate()
-        return forkserver.wait(self.process, COMMAND_TIMEOUT)
 
 
 def no_such_option(name: str, *suggestions: str) -> str:

@@ -1,5 +1,6 @@
 """Run `unibus-membershipd` as a process with its own ports and data directory.
 
+Tests get a node from `tests.support.bus`, and use this module directly only if their subject is the daemon's start.
 Prefer `fork`, which is fast. Use `spawn` to test startup itself, or the process's arguments and environment.
 """
 
@@ -77,15 +78,21 @@ class Daemon:
 
     async def wait_ready(self) -> None:
         """Wait until the daemon has printed its listen addresses."""
+        await self.wait_for_banner(lambda banner: len(_PORT.findall(banner)) == 2)
+        ports = dict(_PORT.findall(self.banner))
+        self.http_port = int(ports[b"http"])
+        self.nats_port = int(ports[b"nats"])
+
+    async def wait_for_banner(self, is_complete: Callable[[bytes], bool]) -> None:
+        """Read lines of standard output into `banner` until it is complete."""
         assert self.process.stdout is not None
         async with asyncio.timeout(TIMEOUT):
-            while len(ports := dict(_PORT.findall(self.banner))) < 2:
+            while not is_complete(self.banner):
                 line = await self.process.stdout.readline()
                 if not line:
                     status = await self.wait()
                     raise AssertionError(f"the daemon exited with {status}: {self._stderr.decode()}")
                 self.banner += line
-            self.http_port, self.nats_port = int(ports[b"http"]), int(ports[b"nats"])
 
     async def _read_stderr(self) -> None:
         assert self.process.stderr is not None
@@ -96,7 +103,13 @@ class Daemon:
 
 async def fork(data_dir: Path, *flags: str, **env: str) -> forkserver.ForkedProcess:
     """Fork a daemon without waiting for it. It uses free ports unless `flags` or `env` override them."""
-    return await forkserver.daemon(flags, _environment(data_dir, env))
+    return await forkserver.daemon(flags, Path.cwd(), _environment(data_dir, env))
+
+
+async def fork_as_user(data_dir: Path, *flags: str, **env: str) -> forkserver.ForkedProcess:
+    """Fork a daemon with a minimal environment, in the home directory that has `data_dir` as its default."""
+    home = data_dir.parent
+    return await forkserver.daemon(flags, home, {"HOME": str(home), "PATH": "/usr/bin:/bin", **env})
 
 
 async def spawn(

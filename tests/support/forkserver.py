@@ -97,11 +97,11 @@ class ForkedProcess:
         self._exited.set()
 
 
-async def daemon(flags: Sequence[str], environment: Mapping[str, str]) -> ForkedProcess:
-    """Start `unibus-membershipd` in the working directory."""
+async def daemon(flags: Sequence[str], directory: Path, environment: Mapping[str, str]) -> ForkedProcess:
+    """Start `unibus-membershipd` in `directory`."""
     (stdout, child_stdout), (stderr, child_stderr) = pipe(), pipe()
     streams = (DEVNULL, child_stdout, child_stderr)
-    process = await asyncio.to_thread(launch, "unibus-membershipd", flags, Path.cwd(), environment, streams)
+    process = await asyncio.to_thread(launch, "unibus-membershipd", flags, directory, environment, streams)
     return ForkedProcess(process, await _reader(stdout), await _reader(stderr))
 
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import aiohttp
 
 from tests.support.builders import first_identity, identity
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.users import add_moved_user, create_test_bus
 from unibus import Profile, Room, connect
 from unibus.apps._web import serve
@@ -51,10 +52,9 @@ async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
 
 @contextmanager
 def run_app_bus(directory: Path) -> Iterator[AppBus]:
-    with CliDaemon(directory) as daemon:
-        (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
+    with run_bus_sync(directory) as daemon:
         bus = asyncio.run(populate(daemon.url, daemon.data_dir, directory))
-        yield replace(bus, nats_port=int(nats.rpartition(":")[2]))
+        yield replace(bus, nats_port=daemon.ports[1])
 
 
 @asynccontextmanager

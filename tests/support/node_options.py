@@ -1,13 +1,9 @@
-"""Options for an in-process node, and the type of the fixture that starts daemons."""
+"""Options for an in-process node."""
 
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from tests.support.daemon import Daemon
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.config.options import Options
-
-StartDaemon = Callable[..., Awaitable[Daemon]]
 
 
 def node_options(data_dir: Path, bus_auth: str = "enforce") -> Options:

@@ -12,7 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from tests.support.cli import CliDaemon, CliUser, CommandResult
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser, CommandResult
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
@@ -57,7 +58,7 @@ class Site:
 
     def daemon(self, *flags: str, host: str = "127.0.0.1") -> None:
         binds = ("--http-bind", f"{host}:{self.http_port}", "--nats-bind", f"{HIDDEN}:{self.nats_port}")
-        self._stack.callback(CliDaemon(self.home, *binds, *flags).stop)
+        self._stack.enter_context(run_bus_sync(self.home, *binds, *flags))
 
     @asynccontextmanager
     async def node(self, **options: Any) -> AsyncIterator[Node]:

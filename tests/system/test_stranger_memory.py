@@ -21,7 +21,8 @@ import pytest
 import requests
 from yarl import URL
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.gateway import AppBus, run_app_bus
 from tests.support.pki import LocalCA
 from unibus import sync
@@ -78,7 +79,7 @@ def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
 def run_target(program: str, bus: AppBus, ca: LocalCA) -> Iterator[Target]:
     tls = [f"--tls-{name}={path}" for name, path in zip(("cert", "key"), ca.server(), strict=True)]
     if program == "daemon":
-        with CliDaemon(ca.home, *tls) as daemon:
+        with run_bus_sync(ca.home, *tls) as daemon:
             user = CliUser(ca.home / "ada", str(url := URL(daemon.url).with_scheme("https")))
             user.run_ok(f"--ca={ca.ca}", "init", "ada", f"--token-file={daemon.data_dir / 'bootstrap-token'}")
 

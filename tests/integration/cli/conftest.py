@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.users import add_moved_user, create_test_bus
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, new_identity, save_identity, state_path
@@ -19,14 +20,14 @@ ROOM_COUNT = 70
 
 
 @pytest.fixture(scope="session")
-def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
+def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningBus]:
     """The shared daemon."""
-    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
+    with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         yield daemon
 
 
 @pytest.fixture(scope="session")
-def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
+def ada(daemon: RunningBus, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
     """The bus's first admin, on her second device."""
     ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)
     asyncio.run(create_test_bus(daemon.url, (daemon.data_dir / "bootstrap-token").read_text().strip()))
@@ -35,13 +36,13 @@ def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
 
 
 @pytest.fixture
-def outsider(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> CliUser:  # noqa: ARG001 - the bus must be initialized first
+def outsider(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> CliUser:  # noqa: ARG001 - the bus must be initialized first
     """A user who knows the daemon's URL but has no identity."""
     return CliUser(tmp_path / "outsider", daemon.url)
 
 
 @pytest.fixture
-def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
+def add_user(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> UserFactory:
     """A factory that adds a user with the given handle to the bus, and moves them to a second device."""
 
     def create(handle: str) -> CliUser:
@@ -59,7 +60,7 @@ def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
 
 
 @pytest.fixture(scope="session")
-def rooms(daemon: CliDaemon, ada: CliUser) -> list[str]:
+def rooms(daemon: RunningBus, ada: CliUser) -> list[str]:
     """Names of rooms owned by ada, created in bulk because each CLI invocation is slow."""
     names = [f"room-{number}" for number in range(ROOM_COUNT)]
 

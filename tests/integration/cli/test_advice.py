@@ -14,7 +14,8 @@ import pytest
 import unibus
 from tests.integration.cli.conftest import UserFactory
 from tests.support.advice import advised, follow
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.cli_devices import fail, succeed
 from tests.support.pki import LocalCA
 from unibus.deploy.ports import free_ports
@@ -74,7 +75,7 @@ def test_no_identity_leads_to_join(ada: CliUser, tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_no_identity_leads_to_recovery(person: PersonFactory, daemon: CliDaemon, tmp_path: Path) -> None:
+def test_no_identity_leads_to_recovery(person: PersonFactory, daemon: RunningBus, tmp_path: Path) -> None:
     old, new = person(), Person(CliUser(tmp_path / "new"), "--identity", "work.nk")
     code = str(tmp_path / "code")
     old.follow(old.succeed("doctor"), "recovery new", "--file", code)
@@ -101,7 +102,7 @@ def test_new_bus_moves_from_a_private_ca_to_a_public_one(tmp_path: Path) -> None
     private, public = LocalCA(tmp_path / "pki", "private"), LocalCA(tmp_path / "pki", "public")
     chain, key = private.server()
     machine = CliUser(tmp_path)
-    with CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
+    with run_bus_sync(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         url = daemon.url.replace("http:", "https:")
         root = Person(machine, "--identity", "work.nk", "--url", url, "--ca", str(private.ca))
         root.follow(root.fail("whoami"), "init", HANDLE="root")
@@ -193,7 +194,7 @@ def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
 @pytest.mark.system
 def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
     root = Person(CliUser(tmp_path))
-    with CliDaemon(tmp_path) as daemon:
+    with run_bus_sync(tmp_path) as daemon:
         root.succeed("--url", daemon.url, "init", "root")
     data_dir = daemon.data_dir.rename(tmp_path / "my bus")
     with pytest.raises(UnibusError) as raised:
@@ -203,9 +204,9 @@ def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_reports_name_the_cause(ada: CliUser, daemon: CliDaemon, tmp_path: Path) -> None:
+def test_reports_name_the_cause(ada: CliUser, daemon: RunningBus, tmp_path: Path) -> None:
     (closed_port,) = free_ports(1)
-    with CliDaemon(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off") as broken:
+    with run_bus_sync(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off") as broken:
         root = Person(CliUser(tmp_path), "--identity", "work.nk", "--url", broken.url)
         root.succeed("init", "root")
         (root.machine.identity.parent / "current-profile").unlink()

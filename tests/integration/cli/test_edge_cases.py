@@ -10,7 +10,8 @@ from pathlib import Path
 import filelock
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, DAEMON, UNIBUS, CliDaemon, CliUser, interrupt
+from tests.support.bus import RunningBus
+from tests.support.cli import COMMAND_TIMEOUT, DAEMON, UNIBUS, CliUser, interrupt
 from unibus.cli.output import format_table
 
 
@@ -171,7 +172,7 @@ def test_withdraw_rejects_unknown_invite(ada: CliUser) -> None:
     assert ada.run_error("user", "withdraw", "nonsense") == "there is no such invite: see unibus user invites"
 
 
-def test_wrong_scheme_or_host_is_explained(daemon: CliDaemon, ada: CliUser) -> None:
+def test_wrong_scheme_or_host_is_explained(daemon: RunningBus, ada: CliUser) -> None:
     url = daemon.url.replace("http://", "https://")
     output = ada.run_error("--url", url, "health")
     assert output == f"TLS handshake with {url} failed: wrong version number; if the node has no TLS, use http://"

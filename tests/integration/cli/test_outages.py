@@ -10,22 +10,22 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
-from tests.support.bus import run_bus
-from tests.support.cli import CliDaemon, CliUser, interrupt
+from tests.support.bus import RunningBus, run_bus, run_bus_sync
+from tests.support.cli import CliUser, interrupt
 from tests.support.daemon import Daemon, fork
 from tests.support.processes import kill_nats_server, nats_server_pids
 from unibus.client._config.identity_file import save_identity
 
 
 @pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[CliDaemon]:
+def daemon(tmp_path: Path) -> Iterator[RunningBus]:
     """A dedicated daemon, because these tests pause it."""
-    with CliDaemon(tmp_path, "--data-dir", str(tmp_path / "local_files")) as daemon:
+    with run_bus_sync(tmp_path, "--data-dir", str(tmp_path / "local_files")) as daemon:
         yield daemon
 
 
 @pytest.mark.system
-def test_send_reports_stall(daemon: CliDaemon, tmp_path: Path) -> None:
+def test_send_reports_stall(daemon: RunningBus, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
     ada.run_ok("room", "create", "ops")
@@ -46,7 +46,7 @@ def test_send_reports_stall(daemon: CliDaemon, tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
+def test_audit_follow_resumes(daemon: RunningBus, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
     follower = ada.start("audit", "--follow")
@@ -66,7 +66,7 @@ def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
 
 @pytest.mark.system
 async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
-    with CliDaemon(tmp_path) as first:
+    with run_bus_sync(tmp_path) as first:
         ada = CliUser(tmp_path / "ada", first.url)
         ada.run_ok("init", "ada", "--token-file", str(first.data_dir / "bootstrap-token"))
         ada.run_ok("room", "create", "ops")

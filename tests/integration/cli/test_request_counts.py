@@ -8,7 +8,8 @@ from urllib.request import urlopen
 import pytest
 
 from tests.support.builders import identity
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import CliUser
 
 # On a busy machine, a command can take so long that it rightly fetches a log again.
 PROGRAM = f"""#!{sys.executable}
@@ -18,7 +19,7 @@ start.command()
 """
 
 
-def count_requests(daemon: CliDaemon) -> int:
+def count_requests(daemon: RunningBus) -> int:
     with urlopen(f"{daemon.url}/metrics") as response:  # noqa: S310 - loopback
         counts = re.findall(rb'^unibus_http_requests_total\{route="/v1/.* (\d+)\.0$', response.read(), re.MULTILINE)
     return sum(map(int, counts))
@@ -47,7 +48,7 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
         "device revoke spare --yes": 12,  # the last three are for the review
     }
     excess = {}
-    with CliDaemon(tmp_path) as daemon:
+    with run_bus_sync(tmp_path) as daemon:
         ada = CliUser(tmp_path / "ada", daemon.url, program=tmp_path / "ada" / "unibus")
         ada.write("unibus", PROGRAM, 0o700)
         ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))

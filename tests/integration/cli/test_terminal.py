@@ -15,7 +15,8 @@ from aiohttp import web
 from tests.integration.cli.conftest import UserFactory
 from tests.integration.client.fake_control_plane import serve_control_plane, urls
 from tests.support.builders import identity
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.pki import LocalCA
 from tests.support.world import world_with_history
 from unibus import connect
@@ -156,7 +157,7 @@ def test_degraded_health_exits_with_1(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server(expires_in=timedelta(days=6))
     (home := tmp_path / "daemon").mkdir()
-    with CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
+    with run_bus_sync(home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         cli_user = CliUser(tmp_path / "person", daemon.url.replace("http://", "https://"))
         result = cli_user.run("--ca", str(authority.ca), "health")
         assert result.status == 1

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from cryptography.x509 import DNSName
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.pki import HOUR, LocalCA
 
 
@@ -20,16 +21,16 @@ def authority(tmp_path: Path) -> LocalCA:
 
 
 @pytest.fixture
-def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[CliDaemon]:
+def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[RunningBus]:
     """A daemon that requires mutual TLS."""
     chain, key = authority.server()
     home = tmp_path / "daemon"
     home.mkdir()
-    with CliDaemon(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-client-ca={authority.ca}") as daemon:
+    with run_bus_sync(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-client-ca={authority.ca}") as daemon:
         yield daemon
 
 
-def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authority: LocalCA, tmp_path: Path) -> None:
+def test_tls_environment_applies_to_all_commands(mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     cli_user = CliUser(tmp_path / "ada", mtls_daemon.url.replace("http://", "https://"))
     cli_user.environment |= {"UNIBUS_CA": str(authority.ca), "UNIBUS_CLIENT_CERT": str(authority.client())}
     cli_user.run_ok("init", "ada", "--token-file", str(mtls_daemon.data_dir / "bootstrap-token"))
@@ -45,7 +46,7 @@ def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authori
 
 
 def test_suggested_init_command_includes_tls_options(
-    mtls_daemon: CliDaemon, authority: LocalCA, tmp_path: Path
+    mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path
 ) -> None:
     files = {"YOURS.pem": str(authority.client()), "AUTHORITY.pem": str(authority.ca), "YOUR-HANDLE": "ada"}
     command = [files.get(word, word) for word in shlex.split(mtls_daemon.banner[-1])]
@@ -95,7 +96,7 @@ def test_gateway_with_tls_rejects_an_http_url(authority: LocalCA, tmp_path: Path
 
 
 def test_nats_port_is_detected(tmp_path: Path) -> None:
-    with CliDaemon(tmp_path) as daemon:
+    with run_bus_sync(tmp_path) as daemon:
         (nats,) = (line.split()[1] for line in daemon.banner if line.startswith("  nats"))
         cli_user = CliUser(tmp_path / "eve", f"http://{nats}")
         for command in (["health"], ["cluster", "posture"]):
@@ -104,7 +105,7 @@ def test_nats_port_is_detected(tmp_path: Path) -> None:
             assert output.count("\n") == 1
 
 
-def test_missing_tls_option_is_named(mtls_daemon: CliDaemon, authority: LocalCA, tmp_path: Path) -> None:
+def test_missing_tls_option_is_named(mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     cli_user = CliUser(tmp_path / "eve", mtls_daemon.url.replace("http://", "https://"))
     for options, expected in (
         ((), "; specify its certificate authority with --ca"),

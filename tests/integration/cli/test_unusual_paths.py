@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import UNIBUS, CliUser
 from tests.support.cluster import open_cluster
 from unibus.model.api.health import BrokerStatus, StoreStatus
 from unibus.server.daemon.health_report import build_health
@@ -19,7 +20,7 @@ NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\
 def test_create_backup_and_restore(tmp_path: Path) -> None:
     home = tmp_path / NAME
     ada = CliUser(home)
-    with CliDaemon(home, "--data-dir", NAME) as daemon:
+    with run_bus_sync(home, "--data-dir", NAME) as daemon:
         ada.environment |= {"UNIBUS_URL": daemon.url, "TMPDIR": str(home)}
         suggested = daemon.banner[-1].partition("YOUR-HANDLE")[2]
         subprocess.run(
@@ -56,7 +57,7 @@ def test_health_reason_with_path_is_serializable() -> None:
 @pytest.mark.timeout(300)
 async def test_migration_of_restored_bus_keeps_positions(tmp_path: Path) -> None:
     ada = CliUser(tmp_path / NAME)
-    with CliDaemon(ada.home) as daemon:
+    with run_bus_sync(ada.home) as daemon:
         ada.environment["UNIBUS_URL"] = daemon.url
         for command in ("init ada", "room create ops", "send ops kept", "backup saved", "send ops lost"):
             ada.run_ok(*command.split())

@@ -1,14 +1,12 @@
 """Fixtures that run in-process nodes and daemon processes on free ports."""
 
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
 
 from tests.support.bus import RunningBus, run_bus
-from tests.support.daemon import Daemon, Launcher, fork
-from tests.support.node_options import StartDaemon
-from tests.support.processes import wait_nats_server_exit
 from unibus.server.daemon.node import Node
 
 
@@ -32,19 +30,7 @@ def server(endpoint: RunningBus) -> Node:
 
 
 @pytest.fixture
-async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
-    """A factory for daemon processes, which are killed after the test."""
-    daemons: list[Daemon] = []
-
-    async def start(*flags: str, launcher: Launcher = fork) -> Daemon:
-        daemon = Daemon(await launcher(data_dir, *flags), data_dir)
-        daemons.append(daemon)
-        await daemon.wait_ready()
-        return daemon
-
-    yield start
-    for daemon in daemons:
-        if daemon.process.returncode is None:
-            await daemon.kill()
-    if daemons:
-        await wait_nats_server_exit(data_dir)
+async def node(data_dir: Path) -> AsyncIterator[RunningBus]:
+    """A node that the test starts as a process, with `launch`. It is killed after the test."""
+    async with aclosing(RunningBus(data_dir, process=True)) as bus:
+        yield bus

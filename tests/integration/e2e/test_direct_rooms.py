@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.direct_rooms import write_at_once
 from tests.support.internals import context_of, directory_of
-from tests.support.node_options import StartDaemon
 from unibus import Profile
 from unibus.client._config.identity_file import save_identity, state_path
 from unibus.client.setup.rollback import accept_rollback
@@ -79,28 +79,28 @@ async def test_direct_rooms_count_as_invitations(endpoint: BusEndpoint, monkeypa
 
 
 @pytest.mark.system
-async def test_room_lost_in_a_restore_is_reused(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
+async def test_room_lost_in_a_restore_is_reused(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
     save_identity(identity("bob"), key := tmp_path / "bob.nk")
-    daemon = await start_daemon()
-    await BusEndpoint(daemon.url, data_dir).bootstrap("bob", "cyd")
+    daemon = await node.launch()
+    await node.bootstrap("bob", "cyd")
     await daemon.stop()
     shutil.copytree(data_dir, tmp_path / "older")
 
-    daemon = await start_daemon()
-    async with BusEndpoint(daemon.url, data_dir).connect_as("bob", state_path(key)) as bob:
+    daemon = await node.launch()
+    async with node.connect_as("bob", state_path(key)) as bob:
         await (lost := await bob.direct("cyd")).send("lost")
         assert len(await lost.history(5)) == 1
     await daemon.stop()
     shutil.rmtree(data_dir)
     (tmp_path / "older").rename(data_dir)
 
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    async with endpoint.connect_as("cyd") as cyd, endpoint.connect_as("bob", state_path(key)) as bob:
+    await node.launch()
+    async with node.connect_as("cyd") as cyd, node.connect_as("bob", state_path(key)) as bob:
         await (await cyd.direct("bob")).send("new")
         with pytest.raises(VerificationError):
             await bob.direct("cyd")
-    assert await accept_rollback(lambda _: asyncio.sleep(0, result=True), profile=Profile("bob", endpoint.url, key))
-    async with endpoint.connect_as("bob", state_path(key)) as bob:
+    assert await accept_rollback(lambda _: asyncio.sleep(0, result=True), profile=Profile("bob", node.url, key))
+    async with node.connect_as("bob", state_path(key)) as bob:
         room = await bob.direct("cyd")
         await room.send("reply")
         assert (room.id, [message.text for message in await room.history(5)]) == (lost.id, ["new", "reply"])

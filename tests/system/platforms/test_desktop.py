@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.desktop, pytest.mark.timeout(900)]
@@ -61,7 +62,7 @@ class WindowsUser:
 @pytest.fixture(scope="module")
 def ada(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
     home = tmp_path_factory.mktemp("ada")
-    with CliDaemon(home) as daemon:
+    with run_bus_sync(home) as daemon:
         ada = CliUser(home, daemon.url)
         ada.run_ok("init", "ada")
         yield ada

@@ -2,10 +2,11 @@
 
 from pathlib import Path
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
 
 
-def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: CliDaemon) -> None:
+def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: RunningBus) -> None:
     result = outsider.run("cluster", "posture", daemon.url, "http://127.0.0.1:9")
     assert result.status == 1
     header, reachable, unreachable, availability = result.out.splitlines()
@@ -19,7 +20,7 @@ def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: Cli
     assert len(errors) == 2
 
 
-def test_json_output(outsider: CliUser, daemon: CliDaemon) -> None:
+def test_json_output(outsider: CliUser, daemon: RunningBus) -> None:
     result = outsider.run("--json", "cluster", "posture")
     assert result.status == 1
     node, summary = result.json

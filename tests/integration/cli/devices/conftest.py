@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 import unibus
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 
 _numbers = count()
 
@@ -24,7 +25,7 @@ MachineFactory = Callable[..., Machine]
 
 @pytest.fixture(scope="package")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
-    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
+    with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         root = CliUser(tmp_path_factory.mktemp("root"), daemon.url)
         root.run_ok("init", "root", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         yield root

@@ -9,7 +9,8 @@ import pytest
 import unibus
 from tests.integration.cli.devices.conftest import MachineFactory
 from tests.support.advice import follow
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.cli_devices import active_devices, fail, history, on_terminal, succeed, waiting
 from tests.support.pki import LocalCA
 
@@ -131,7 +132,7 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server()
     old, new = CliUser(tmp_path / "old"), CliUser(tmp_path / "new")
-    with CliDaemon(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
+    with run_bus_sync(tmp_path, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         url, ca = ("--url", daemon.url.replace("http://", "https://")), ("--ca", str(authority.ca))
         old.run_ok(*url, *ca, "init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         old.run_ok("room", "create", "ops")

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from unibus._errors import StartupError
 from unibus.crypto import issuing
 from unibus.server.daemon.tls.auto import CA_FILE, auto_files, ensure_certificate
@@ -38,7 +39,7 @@ def test_ca_is_never_replaced(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_printed_commands_work_and_certificate_is_renewed_while_running(tmp_path: Path) -> None:
     ada, bob = CliUser(tmp_path), CliUser(tmp_path / "bob")
-    with CliDaemon(tmp_path, "--tls", "auto") as daemon:
+    with run_bus_sync(tmp_path, "--tls", "auto") as daemon:
         (init,) = (line for line in daemon.banner if "YOUR-HANDLE" in line)
         ada.run_ok(*shlex.split(init.replace("YOUR-HANDLE", "ada"))[1:])
         bob.run_ok("join", ada.run("--json", "user", "invite", "--handle", "bob").json[0]["token"])

@@ -17,7 +17,8 @@ from tests.integration.cli.conftest import UserFactory
 from tests.integration.client.fake_control_plane import serve_control_plane
 from tests.support.advice import follow
 from tests.support.builders import identity, with_flipped_bit
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser
+from tests.support.bus import RunningBus
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.daemon import run_until_exit
 from tests.support.world import world_with_history
 from unibus.client._config.identity_file import save_identity
@@ -73,7 +74,7 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: CliUser, room: str) -> None:
+def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: RunningBus, ada: CliUser, room: str) -> None:
     ada.write("small", os.urandom(1000))
     ada.run_ok("blob", "put", room, "small")
     ada.run_ok("backup", "checked.backup")
@@ -195,7 +196,7 @@ def test_backup_does_not_follow_planted_links(ada: CliUser, tmp_path: Path, name
 
 @pytest.mark.usefixtures("large_blob")
 @pytest.mark.system
-def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: str) -> None:
+def test_full_local_disk_leaves_no_files(daemon: RunningBus, ada: CliUser, room: str) -> None:
     line = run_with_file_limit(500_000, ada, "backup", "full.backup")
     assert line == "unibus: cannot write full.backup: file too large"
     assert not [name for name in list_names(ada.home) if "full" in name]
@@ -209,7 +210,7 @@ def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: 
 
 
 @pytest.mark.system
-def test_full_node_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: str) -> None:
+def test_full_node_disk_leaves_no_files(daemon: RunningBus, ada: CliUser, room: str) -> None:
     lines = "\n".join(json.dumps(os.urandom(30_000).hex()) for _ in range(100))
     ada.run_ok("send", room, stdin=lines.encode())
     limits = resource.prlimit(daemon.pid, resource.RLIMIT_FSIZE)

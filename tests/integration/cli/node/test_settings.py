@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 import unibus
-from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import UNIBUS, CliUser
 from tests.support.daemon import Daemon, fork, run_until_exit
 from tests.support.pki import LocalCA
 from unibus._util.variables import DAEMON_NAMES, find_unknown
@@ -91,7 +92,7 @@ def test_ineffective_service_settings(text: str, environment: dict[str, str], me
 
 @pytest.mark.system
 def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
-    with CliDaemon(tmp_path) as daemon:
+    with run_bus_sync(tmp_path) as daemon:
         ada = CliUser(tmp_path, daemon.url)
         ada.run_ok("init", "ada")
         assert "does not use TLS" in ada.run("--ca", str(LocalCA(tmp_path / "pki").ca), "whoami").err
@@ -102,7 +103,7 @@ def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
     program = "import os; os.getuid = lambda: 1234567; from unibus.cli.start import command; command()"
-    with CliDaemon(tmp_path) as daemon:
+    with run_bus_sync(tmp_path) as daemon:
         for words in ("init ada", "room create ops", "send ops hi", "doctor"):
             options = f"--url {daemon.url} --identity ada.nk --state state {words}".split()
             subprocess.run([sys.executable, "-c", program, *options], cwd=tmp_path, env={}, check=True, timeout=60)
@@ -110,7 +111,7 @@ def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
 
 @pytest.mark.system
 async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp_path: Path) -> None:
-    with CliDaemon(tmp_path) as first:
+    with run_bus_sync(tmp_path) as first:
         ada = CliUser(tmp_path, first.url)
         ada.run_ok("init", "ada")
     ada.run_ok("migrate-to-kv")

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt
+from tests.support.bus import run_bus_sync
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt
 
 
 def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
@@ -54,7 +55,7 @@ def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Call
 
 @pytest.mark.system
 def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
-    with CliDaemon(tmp_path, "--record-quota-count=5") as daemon:
+    with run_bus_sync(tmp_path, "--record-quota-count=5") as daemon:
         ada = CliUser(tmp_path / "ada", daemon.url)
         ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         ada.run_ok("room", "create", "ops")

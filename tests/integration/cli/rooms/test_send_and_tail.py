@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt, no_such_option
+from tests.support.bus import RunningBus
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt, no_such_option
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, state_path
@@ -152,7 +153,7 @@ def test_no_follow_stops_at_last_message(ada: CliUser, room: str) -> None:
     assert output == "signals are not stored, so --no-follow does not apply: see unibus tail --help"
 
 
-def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) -> None:
+def test_date_line_when_day_changes(ada: CliUser, daemon: RunningBus, room: str) -> None:
     async def send_as_of(*times: datetime) -> None:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
             target = await client.room(room)

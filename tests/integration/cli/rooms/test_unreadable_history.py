@@ -4,7 +4,8 @@ import asyncio
 import io
 
 from tests.integration.cli.conftest import UserFactory
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import RejectedFrame, connect
 from unibus._errors import HistoryUnreadableError
@@ -38,7 +39,7 @@ async def read_history(url: str, reader: CliUser, name: str) -> tuple[list[str],
 
 
 def test_library_and_cli_name_the_signer_once(
-    daemon: CliDaemon, ada: CliUser, add_user: UserFactory, room: str
+    daemon: RunningBus, ada: CliUser, add_user: UserFactory, room: str
 ) -> None:
     attacker, reader = add_user("link-breaker"), add_user("late-reader")
     asyncio.run(break_history(daemon.url, ada, attacker, room))

@@ -8,7 +8,8 @@ import aiohttp
 import nats
 import pytest
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
 from unibus.crypto.identity import IdentityKeys, read_card
 
 
@@ -111,7 +112,7 @@ def test_state_option_leaves_identity_directory_untouched(ada: CliUser, room: st
     }
 
 
-def test_nats_seed_works_with_standard_client(ada: CliUser, daemon: CliDaemon) -> None:
+def test_nats_seed_works_with_standard_client(ada: CliUser, daemon: RunningBus) -> None:
     (login,) = ada.run_json("identity", "nats-seed")
     assert ada.run_ok("identity", "nats-seed", "--token").strip() == login["token"]
     without_state = ada.run("--state", "new.state", "identity", "nats-seed")

@@ -7,21 +7,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import UNIBUS, CliUser
 from unibus._errors import NO_DATA_ADVICE
 from unibus.deploy.ports import free_ports
 
 
 @pytest.fixture
-def fresh_daemon(tmp_path: Path) -> Iterator[CliDaemon]:
+def fresh_daemon(tmp_path: Path) -> Iterator[RunningBus]:
     """A daemon whose bus is not initialized yet."""
     home = tmp_path / "host"
     home.mkdir()
-    with CliDaemon(home) as daemon:
+    with run_bus_sync(home) as daemon:
         yield daemon
 
 
-def test_suggested_init_command_works(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
+def test_suggested_init_command_works(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     command = shlex.split(fresh_daemon.banner[-1].replace("YOUR-HANDLE", "ada"))
     assert fresh_daemon.banner[-2] == "this bus has no users yet. To create the first admin, run in another terminal:"
     assert Path(command[0]) == UNIBUS
@@ -39,7 +40,7 @@ def test_suggested_init_command_works(fresh_daemon: CliDaemon, tmp_path: Path) -
     assert not (fresh_daemon.data_dir / "bootstrap-token").exists()
 
 
-def test_token_is_single_use(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
+def test_token_is_single_use(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     ada, eve = CliUser(tmp_path / "ada", fresh_daemon.url), CliUser(tmp_path / "eve", fresh_daemon.url)
     token = (fresh_daemon.data_dir / "bootstrap-token").read_text()
     (result,) = ada.run_json("init", "ada", "--token-file", "-", stdin=token.encode())
@@ -61,7 +62,7 @@ def test_init_before_the_daemon_starts(tmp_path: Path) -> None:
     assert not ada.identity.exists()
 
 
-def test_identity_cannot_create_second_bus(fresh_daemon: CliDaemon, ada: CliUser) -> None:
+def test_identity_cannot_create_second_bus(fresh_daemon: RunningBus, ada: CliUser) -> None:
     arguments = (
         "--url",
         fresh_daemon.url,
@@ -77,7 +78,7 @@ def test_identity_cannot_create_second_bus(fresh_daemon: CliDaemon, ada: CliUser
     )
 
 
-def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
+def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     assert eve.run_error("init", "eve", "--token-file", "-", stdin=b"A" * 43) == (
         "the bootstrap token is wrong or was already used"
@@ -92,13 +93,13 @@ def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     assert (fresh_daemon.data_dir / "bootstrap-token").exists()
 
 
-def test_uninitialized_bus_suggests_init(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
+def test_uninitialized_bus_suggests_init(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("identity", "new")
     assert "this bus has no users yet; its operator must run `unibus init HANDLE`" in eve.run_error("room", "list")
 
 
-def test_empty_mount_point_is_not_taken_for_a_new_bus(fresh_daemon: CliDaemon, ada: CliUser) -> None:
+def test_empty_mount_point_is_not_taken_for_a_new_bus(fresh_daemon: RunningBus, ada: CliUser) -> None:
     ada.run_ok("whoami")  # pins the bus
     assert NO_DATA_ADVICE in fresh_daemon.banner[-3]
     for command in (["health"], ["doctor"], ["init", "ada", f"--token-file={fresh_daemon.data_dir}/bootstrap-token"]):
@@ -162,7 +163,7 @@ def test_rejects_non_http_server(tmp_path: Path) -> None:
     assert len(result.err.splitlines()) == 1
 
 
-def test_detects_different_bus(fresh_daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> None:
+def test_detects_different_bus(fresh_daemon: RunningBus, ada: CliUser, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("init", "eve", "--token-file", str(fresh_daemon.data_dir / "bootstrap-token"))
     eve.environment["UNIBUS_URL"] = ada.environment["UNIBUS_URL"]

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.conftest import UserFactory
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, state_path
 
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def invitee(daemon: CliDaemon, tmp_path: Path) -> CliUser:
+def invitee(daemon: RunningBus, tmp_path: Path) -> CliUser:
     """A user with no identity and no daemon URL."""
     assert daemon.url
     return CliUser(tmp_path / "invited")
@@ -62,7 +63,7 @@ def test_qr_code(ada: CliUser) -> None:
     assert len({len(line) for line in code if line}) == 1
 
 
-def test_far_future_expiry_is_clamped(ada: CliUser, daemon: CliDaemon) -> None:
+def test_far_future_expiry_is_clamped(ada: CliUser, daemon: RunningBus) -> None:
     async def invite() -> None:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
             await client.admin.invite_user(ttl=2**39)

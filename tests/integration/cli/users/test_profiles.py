@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 import unibus
 from tests.support.advice import follow
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
 from unibus.crypto.invites import DecodedToken, read_token
@@ -29,7 +30,7 @@ def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Itera
     chain, key = authority.server()
     admin = CliUser(tmp_path_factory.mktemp("admin"))
     admin.write("ca.pem", authority.ca.read_bytes() + key.read_bytes())
-    with CliDaemon(admin.home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
+    with run_bus_sync(admin.home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         admin.run_ok("init", "root", "--url", daemon.url.replace("http:", "https:"), "--ca", "ca.pem")
         yield admin
 

@@ -12,9 +12,8 @@ from websockets.protocol import State
 
 from tests.integration.e2e.blobs.test_memory import peak_rss
 from tests.support.builders import identity, user
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus
 from tests.support.daemon import Daemon
-from tests.support.node_options import StartDaemon
 from unibus.crypto.encoding import b64u
 from unibus.server.http.routes.relay import MAX_MESSAGE_BYTES
 
@@ -49,9 +48,9 @@ class Victim:
 
 
 @pytest.fixture
-async def victim(start_daemon: StartDaemon) -> AsyncIterator[Victim]:
-    daemon = await start_daemon()
-    victim = Victim(daemon, await BusEndpoint(daemon.url, daemon.data_dir).bootstrap("bob"))
+async def victim(node: RunningBus) -> AsyncIterator[Victim]:
+    daemon = await node.launch()
+    victim = Victim(daemon, await node.bootstrap("bob"))
     yield victim
     for transport in victim.transports:
         transport.abort()

@@ -8,24 +8,22 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
-from tests.support.clients import BusEndpoint
-from tests.support.node_options import StartDaemon
 from unibus._errors import RoomMissingError
 from unibus.client._config.identity_file import save_identity, state_path
 from unibus.errors import VerificationError
 
 
 @pytest.mark.system
-async def test_rooms_lost_in_a_rollback_are_reported(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
+async def test_rooms_lost_in_a_rollback_are_reported(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
     cli = CliUser(tmp_path / "bob")
     save_identity(identity("bob"), cli.identity)
     state = state_path(cli.identity)
 
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob", state) as bob:
+    daemon = await node.launch()
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada, node.connect_as("bob", state) as bob:
         rooms = {name: await ada.create_room(name) for name in ("kept", "without bob", "left", "removed from")}
         for name in ("kept", "left", "removed from"):
             await rooms[name].add("bob")
@@ -35,20 +33,20 @@ async def test_rooms_lost_in_a_rollback_are_reported(start_daemon: StartDaemon, 
     await daemon.stop()
     shutil.copytree(data_dir, tmp_path / "older")
 
-    daemon = await start_daemon()
-    async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada:
+    daemon = await node.launch()
+    async with node.connect_as("ada") as ada:
         lost = await ada.create_room("lost")
         missing = {"lost": lost.id, "without bob": rooms["without bob"].id}
         for room in missing.values():
             await (await ada.room(room)).add("bob")
-    async with BusEndpoint(daemon.url, data_dir).connect_as("bob", state) as bob:
+    async with node.connect_as("bob", state) as bob:
         assert [room.name for room in await bob.rooms()] == ["kept", "lost", "without bob"]
     await daemon.stop()
     shutil.rmtree(data_dir)
     (tmp_path / "older").rename(data_dir)
 
-    daemon = await start_daemon()
-    async with BusEndpoint(daemon.url, data_dir).connect_as("bob", state) as bob:
+    daemon = await node.launch()
+    async with node.connect_as("bob", state) as bob:
         errors: list[VerificationError] = []
         assert [room.name for room in await bob.rooms(on_missing=errors.append)] == ["kept"]
         for name, room in missing.items():

@@ -13,9 +13,9 @@ import pytest
 from tests.support.advice import follow
 from tests.support.broker.harness import BUS, Member, login_of, try_login
 from tests.support.builders import DirectoryBuilder, identity, user
+from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.clients import BusEndpoint
-from tests.support.node_options import StartDaemon
 from unibus._errors import MalformedRecordError
 from unibus.client._config.identity_file import new_identity, save_identity
 from unibus.crypto.encoding import b64u, dump_json, unb64u
@@ -87,9 +87,9 @@ async def test_a_login_for_another_bus_cannot_be_relayed(server: Node, endpoint:
     assert "Authorization" in await try_login(port, login_of(foreign_member, auth_token=member.login.token()))
 
 
-async def test_log_leads_a_stock_client_to_its_credentials(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    daemon = await start_daemon()
-    await BusEndpoint(daemon.url, daemon.data_dir).bootstrap()
+async def test_log_leads_a_stock_client_to_its_credentials(node: RunningBus, tmp_path: Path) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
     ada = CliUser(tmp_path / "ada", daemon.url)
     save_identity(ADA, ada.identity)
     assert "Authorization" in await try_login(daemon.nats_port, lambda _nonce: {})

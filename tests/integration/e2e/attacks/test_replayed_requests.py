@@ -12,9 +12,8 @@ import aiohttp
 import pytest
 
 from tests.support.builders import device, identity
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus
 from tests.support.internals import context_of
-from tests.support.node_options import StartDaemon
 from unibus.client._admin.backup import fetch_backup
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
@@ -56,9 +55,9 @@ async def fetch_server_nonce(url: str) -> str:
         return response.headers[NONCE_HEADER]
 
 
-async def test_used_nonce_survives_a_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    bus_id = await BusEndpoint(daemon.url, data_dir).bootstrap()
+async def test_used_nonce_survives_a_crash(node: RunningBus) -> None:
+    daemon = await node.launch()
+    bus_id = await node.bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
     sign = request_signer(url, bus_id)
     async with request_sender(url) as send:
@@ -66,23 +65,22 @@ async def test_used_nonce_survives_a_crash(start_daemon: StartDaemon, data_dir: 
         assert await send(captured) == (200, "")
         assert await send(captured) == (401, "nonce-replayed")
         await daemon.kill()
-        await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
+        await node.launch()
         assert await send(captured) == (401, "nonce-replayed")
         assert await send(sign(2)) == (200, "")
 
 
-async def test_server_nonce_is_invalid_after_a_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap()
+async def test_server_nonce_is_invalid_after_a_crash(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    async with endpoint.connect_as("ada") as ada, request_sender(url) as send:
+    async with node.connect_as("ada") as ada, request_sender(url) as send:
         sign = request_signer(url, ada.id, await fetch_server_nonce(url))
         captured, withheld = sign(1), sign(2)
         assert await send(captured) == (200, "")
         assert await send(captured) == (401, "nonce-replayed")
         await daemon.kill()
-        await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
+        await node.launch()
         for headers in (captured, withheld):
             assert await send(headers) == (401, "nonce-unknown")
         # The library recovers from its stale server nonce transparently.
@@ -90,13 +88,13 @@ async def test_server_nonce_is_invalid_after_a_crash(start_daemon: StartDaemon, 
         assert await send(request_signer(url, ada.id, await fetch_server_nonce(url))(1)) == (200, "")
 
 
-async def test_library_requests_store_no_nonces(start_daemon: StartDaemon, data_dir: Path) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("bob") as bob:
+async def test_library_requests_store_no_nonces(node: RunningBus, data_dir: Path) -> None:
+    await node.launch()
+    await node.bootstrap("bob")
+    async with node.connect_as("bob") as bob:
         for _ in range(20):
             await bob.users()
-        url = f"{endpoint.url}/v1/directory/records?after=0"
+        url = f"{node.url}/v1/directory/records?after=0"
         async with request_sender(url) as send:
             assert await send(request_signer(url, bob.id)(1)) == (200, "")
     with closing(sqlite3.connect(f"file:{data_dir / STORE_FILE}?mode=ro", uri=True)) as db:
@@ -107,11 +105,10 @@ async def test_library_requests_store_no_nonces(start_daemon: StartDaemon, data_
     assert signers == [device("ada").nkey]  # from the manually signed request
 
 
-async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap()
-    async with endpoint.connect_as("ada") as ada:
+async def test_rejected_append_consumes_its_nonce(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
+    async with node.connect_as("ada") as ada:
         room = await ada.create_room("plans")
         # A replay must also fail later, when the record might have become valid.
         body = AppendRequest(record="no.record.this", sealed={}).model_dump_json().encode()
@@ -125,13 +122,13 @@ async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, dat
                 codes.append((await response.json(content_type=None))["type"].rpartition(":")[2])
             if len(codes) == 2:
                 await daemon.kill()
-                await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
+                await node.launch()
     assert codes == ["malformed-record", "nonce-replayed", "nonce-replayed"]
 
 
-async def test_replays_do_not_consume_the_signers_rate_limit(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon("--http-rate-per-user=1")
-    bus_id = await BusEndpoint(daemon.url, data_dir).bootstrap()
+async def test_replays_do_not_consume_the_signers_rate_limit(node: RunningBus) -> None:
+    daemon = await node.launch("--http-rate-per-user=1")
+    bus_id = await node.bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
     sign = request_signer(url, bus_id)
     async with request_sender(url) as send:
@@ -143,13 +140,10 @@ async def test_replays_do_not_consume_the_signers_rate_limit(start_daemon: Start
 
 
 @pytest.mark.system
-async def test_server_nonce_is_invalid_after_a_restore(
-    start_daemon: StartDaemon, data_dir: Path, tmp_path: Path
-) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    bus_id = await endpoint.bootstrap()
-    async with endpoint.connect_as("ada") as ada:
+async def test_server_nonce_is_invalid_after_a_restore(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
+    daemon = await node.launch()
+    bus_id = await node.bootstrap()
+    async with node.connect_as("ada") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
     url = f"{daemon.url}/v1/directory/records?after=0"
     # A signature from a fast clock passes the post-restore timestamp check, so only the nonce prevents the replay.
@@ -161,18 +155,18 @@ async def test_server_nonce_is_invalid_after_a_restore(
         await asyncio.to_thread(data_dir.rename, tmp_path / "before")
         earlier = time.time() - httpsig.MAX_CLOCK_SKEW + 1  # leaves one second of cooldown
         await restore(tmp_path / "backup", data_dir, nats_server=None, clock=lambda: earlier, progress=lambda *_: None)
-        await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
+        await node.launch()
         while (response := await send(captured)) == (503, "restore-cooldown"):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.1)
         assert response == await send(withheld) == (401, "nonce-unknown")
         assert await send(request_signer(url, bus_id, await fetch_server_nonce(url), clock_skew=20)(1)) == (200, "")
 
 
-async def test_reads_and_replay_protection_work_on_a_full_disk(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    await BusEndpoint(daemon.url, data_dir).bootstrap()
+async def test_reads_and_replay_protection_work_on_a_full_disk(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada, request_sender(url) as send:
+    async with node.connect_as("ada") as ada, request_sender(url) as send:
         sign, sign_without_server_nonce = (
             request_signer(url, ada.id, await fetch_server_nonce(url)),
             request_signer(url, ada.id),
@@ -187,7 +181,7 @@ async def test_reads_and_replay_protection_work_on_a_full_disk(start_daemon: Sta
         # The failed write must not leave a partial claim.
         assert [await send(sign_without_server_nonce(2)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
         await daemon.kill()
-        await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
+        await node.launch()
         assert await send(sign(1)) == (401, "nonce-unknown")
         assert await send(sign_without_server_nonce(2)) == (401, "nonce-replayed")
         assert [user.handle for user in await ada.users()] == ["ada"]

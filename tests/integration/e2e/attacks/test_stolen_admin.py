@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.cli_devices import fail
 from tests.support.clients import BusEndpoint
-from tests.support.node_options import StartDaemon
 from unibus._errors import RecoveryCodeRequiredError
 from unibus.admin import new_recovery_code
 from unibus.client._config.identity_file import save_identity
@@ -46,18 +46,19 @@ async def test_fourth_user_and_purge_need_the_code(endpoint: BusEndpoint) -> Non
 
 
 @pytest.mark.system
-async def test_commands_ask_and_operator_lifts(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
-    daemon, cli = await start_daemon(), CliUser(tmp_path / "ada")
-    room = await lose_three_users(BusEndpoint(daemon.url, data_dir), code := new_recovery_code())
+async def test_commands_ask_and_operator_lifts(node: RunningBus, tmp_path: Path) -> None:
+    daemon = await node.launch()
+    cli = CliUser(tmp_path / "ada", node.url)
+    room = await lose_three_users(node, code := new_recovery_code())
     save_identity(identity("ada"), cli.identity)
     await daemon.stop()
-    cli.environment["UNIBUS_URL"] = (daemon := await start_daemon()).url
+    daemon = await node.launch()
     for command in (("user", "lock", "eve"), ("room", "purge", room)):
         assert "pass --recovery-file" in await asyncio.to_thread(fail, cli, *command)
         result = await asyncio.to_thread(cli.run, *command, "--recovery-file", "-", stdin=code.encode())
         assert result.status == 0, result.err
     await daemon.stop()
-    daemon = await start_daemon("--require-recovery-code", "off")
-    async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada:
+    daemon = await node.launch("--require-recovery-code", "off")
+    async with node.connect_as("ada") as ada:
         await ada.admin.revoke_user("fay")
         await ada.admin.purge_room(room)

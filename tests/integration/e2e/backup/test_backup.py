@@ -21,7 +21,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint, join_bus, tail
 from tests.support.internals import context_of
 from tests.support.load import assert_delivered_once_in_order, send_numbered
-from tests.support.node_options import StartDaemon, node_options
+from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
 from unibus._errors import (
     BootstrapTokenError,
@@ -281,10 +281,9 @@ async def test_damaged_blob_fails_the_backup(endpoint: BusEndpoint, tmp_path: Pa
 
 
 @pytest.mark.system
-async def test_crash_during_backup_leaves_no_files(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap()
+async def test_crash_during_backup_leaves_no_files(node: RunningBus, tmp_path: Path) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
     (tmp_path / "source").write_bytes(os.urandom(32 * 2**20))
     started = asyncio.Event()
 
@@ -292,7 +291,7 @@ async def test_crash_during_backup_leaves_no_files(start_daemon: StartDaemon, tm
         if stage == "downloading":
             started.set()
 
-    async with endpoint.connect_as("ada") as ada:
+    async with node.connect_as("ada") as ada:
         await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
         download = asyncio.create_task(fetch_backup(context_of(ada), tmp_path / "backup", progress))
         await started.wait()
@@ -301,7 +300,7 @@ async def test_crash_during_backup_leaves_no_files(start_daemon: StartDaemon, tm
             await download
     had_staging_dir = (daemon.data_dir / "backup").exists()
     assert list_names(tmp_path) == ["data", "source"]
-    await start_daemon()
+    await node.launch()
     assert had_staging_dir
     assert not (daemon.data_dir / "backup").exists()
 

@@ -11,11 +11,9 @@ from yarl import URL
 from tests.integration.e2e.backup.test_backup import ignore_progress, run_restored_node
 from tests.support.archives import Forgery
 from tests.support.builders import first_identity, identity, user
-from tests.support.bus import run_bus
-from tests.support.daemon import fork
+from tests.support.bus import RunningBus, run_bus
 from tests.support.health_checks import is_healthy, wait_for_health
 from tests.support.migration import export_for_import
-from tests.support.node_options import StartDaemon
 from tests.support.restore import restore_backdated
 from unibus import Client, connect
 from unibus._errors import BackupInvalidError
@@ -95,9 +93,10 @@ async def test_restore_carries_devices_and_names_the_signing_user(source: Stoppe
         await assert_carried(source, endpoint.url, tmp_path)
 
 
-async def test_migration_carries_devices(source: StoppedBus, start_daemon: StartDaemon, tmp_path: Path) -> None:
+async def test_migration_carries_devices(source: StoppedBus, node: RunningBus, tmp_path: Path) -> None:
     settings = await export_for_import(await asyncio.to_thread(shutil.copytree, source.data_dir, tmp_path / "source"))
-    daemon = await start_daemon("--store", "kv", launcher=lambda data_dir, *flags: fork(data_dir, *flags, **settings))
+    node.environment |= settings
+    daemon = await node.launch("--store", "kv")
     await daemon.wait_for_log("imported the bus")
     await wait_for_health(daemon, lambda health: is_healthy(health) and health["initialized"])
     await assert_carried(source, daemon.url, tmp_path)
@@ -112,14 +111,12 @@ async def test_backup_signed_by_an_admins_revoked_device_is_rejected(source: Sto
         await restore_backdated(path, tmp_path / "restored")
 
 
-async def test_daemon_imports_an_encrypted_backup(
-    source: StoppedBus, start_daemon: StartDaemon, tmp_path: Path
-) -> None:
+async def test_daemon_imports_an_encrypted_backup(source: StoppedBus, node: RunningBus, tmp_path: Path) -> None:
     script = f"age-keygen -o key && age --encrypt -i key -o backup.age {source.backup}"
     assert await (await asyncio.create_subprocess_shell(script, cwd=tmp_path)).wait() == 0
     flags = ("--import", str(tmp_path / "backup.age"), "--decrypt-with", str(tmp_path / "key"))
-    daemon = await start_daemon("--store", "kv", *flags)
+    daemon = await node.launch("--store", "kv", *flags)
     await daemon.wait_for_log("imported the bus")
     await daemon.stop()
     (tmp_path / "key").unlink()
-    await (await start_daemon("--store", "kv", *flags)).wait_for_log("the bus exists, so --import can be removed")
+    await (await node.launch("--store", "kv", *flags)).wait_for_log("the bus exists, so --import can be removed")

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity, with_flipped_bit
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
-from tests.support.node_options import StartDaemon
 from unibus import Room, connect
 from unibus._errors import BlobInvalidError, StorageUnavailableError
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS
@@ -66,12 +66,6 @@ class Scenario:
     source: Path
     data: bytes
 
-    @property
-    def bind_flags(self) -> tuple[str, str]:
-        """Flags to restart the daemon on the same ports."""
-        daemon = self.daemon
-        return f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
-
     def stored_files(self) -> list[str]:
         root = self.endpoint.data_dir / "blobs"
         return sorted(path.name for path in root.rglob("*") if path.is_file())
@@ -86,14 +80,13 @@ def corrupt(path: Path) -> None:
 
 
 @pytest.fixture
-async def scenario(start_daemon: StartDaemon, tmp_path: Path) -> AsyncIterator[Scenario]:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap()
+async def scenario(node: RunningBus, tmp_path: Path) -> AsyncIterator[Scenario]:
+    daemon = await node.launch()
+    await node.bootstrap()
     data = os.urandom(SIZE)
     (tmp_path / "source").write_bytes(data)
-    async with endpoint.connect_as("ada") as ada:
-        yield Scenario(daemon, endpoint, await ada.create_room("ops"), tmp_path / "source", data)
+    async with node.connect_as("ada") as ada:
+        yield Scenario(daemon, node, await ada.create_room("ops"), tmp_path / "source", data)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +178,7 @@ async def test_file_modified_during_upload_is_rejected(scenario: Scenario) -> No
 @pytest.mark.parametrize("method", ["kill", "stop"])
 @pytest.mark.system
 async def test_transfers_survive_a_daemon_restart(
-    scenario: Scenario, start_daemon: StartDaemon, tmp_path: Path, method: str
+    scenario: Scenario, node: RunningBus, tmp_path: Path, method: str
 ) -> None:
     first = (await scenario.room.put_blob(scenario.source, "first")).id
     upload_progress, download_progress = NotifyingProgress(at=ONE_PART), NotifyingProgress(at=1)
@@ -193,7 +186,7 @@ async def test_transfers_survive_a_daemon_restart(
     get = asyncio.create_task(scenario.room.get_blob(first, tmp_path / "target", progress=download_progress))
     await upload_progress.reached.wait()
     await (scenario.daemon.kill() if method == "kill" else scenario.daemon.stop())
-    await start_daemon(*scenario.bind_flags)
+    await node.launch()
     second = (await put).id
     await get
     assert (tmp_path / "target").read_bytes() == scenario.data
@@ -204,9 +197,7 @@ async def test_transfers_survive_a_daemon_restart(
 
 
 @pytest.mark.system
-async def test_upload_survives_an_outage_longer_than_the_request_timeout(
-    scenario: Scenario, start_daemon: StartDaemon
-) -> None:
+async def test_upload_survives_an_outage_longer_than_the_request_timeout(scenario: Scenario, node: RunningBus) -> None:
     upload_progress = NotifyingProgress(at=ONE_PART)
     async with connect(scenario.endpoint.url, identity("ada"), timeout=1.5) as client:
         room = await client.room("ops")
@@ -214,7 +205,7 @@ async def test_upload_survives_an_outage_longer_than_the_request_timeout(
         await upload_progress.reached.wait()
         await scenario.daemon.kill()
         await asyncio.wait([put], timeout=2)
-        await start_daemon(*scenario.bind_flags)
+        await node.launch()
         blob_id = (await put).id
         assert [blob.id for blob in await room.blobs()] == [blob_id]
 

@@ -5,16 +5,14 @@ import io
 import aiohttp
 import pytest
 
-from tests.support.clients import BusEndpoint
-from tests.support.node_options import StartDaemon
+from tests.support.bus import RunningBus
 from unibus.errors import QuotaExceededError, TooLargeError
 
 
-async def test_limits_are_enforced_and_deletion_frees_quota(start_daemon: StartDaemon) -> None:
-    daemon = await start_daemon("--blob-max-size=100K", "--blob-quota-per-user=200K", "--blob-quota-total=350K")
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap("bob", "cyd")
-    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob, endpoint.connect_as("cyd") as cyd:
+async def test_limits_are_enforced_and_deletion_frees_quota(node: RunningBus) -> None:
+    await node.launch("--blob-max-size=100K", "--blob-quota-per-user=200K", "--blob-quota-total=350K")
+    await node.bootstrap("bob", "cyd")
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob, node.connect_as("cyd") as cyd:
         room = await ada.create_room("ops")
         await room.add("bob")
         await room.add("cyd")
@@ -30,13 +28,12 @@ async def test_limits_are_enforced_and_deletion_frees_quota(start_daemon: StartD
         await (await cyd.room("ops")).put_blob(io.BytesIO(bytes(100_000)), "x")
 
 
-async def test_a_nearly_full_quota_shows_in_health_and_metrics(start_daemon: StartDaemon) -> None:
-    daemon = await start_daemon("--blob-quota-per-user=1M", "--blob-quota-total=2M")
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap("bob")
+async def test_a_nearly_full_quota_shows_in_health_and_metrics(node: RunningBus) -> None:
+    daemon = await node.launch("--blob-quota-per-user=1M", "--blob-quota-total=2M")
+    await node.bootstrap("bob")
     async with (
-        endpoint.connect_as("ada") as ada,
-        endpoint.connect_as("bob") as bob,
+        node.connect_as("ada") as ada,
+        node.connect_as("bob") as bob,
         aiohttp.ClientSession(daemon.url) as http,
     ):
 

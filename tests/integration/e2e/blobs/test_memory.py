@@ -12,9 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus
 from tests.support.daemon import spawn
-from tests.support.node_options import StartDaemon
 
 MAX_MEMORY = 200_000_000
 
@@ -37,15 +36,14 @@ def peak_rss(pid: int) -> int:
     return int(match[1]) * 1024
 
 
-async def measure_round_trip(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
+async def measure_round_trip(node: RunningBus, tmp_path: Path, size: int) -> int:
     """Upload and download `size` bytes, and return the daemon's peak memory."""
-    daemon = await start_daemon("--blob-quota-per-user", "20G", launcher=spawn)
+    daemon = await node.launch("--blob-quota-per-user", "20G", launcher=spawn)
     resource.prlimit(daemon.process.pid, resource.RLIMIT_DATA, (MAX_MEMORY, MAX_MEMORY))
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap("bob")
+    await node.bootstrap("bob")
     source, target = tmp_path / "source", tmp_path / "target"
     digest = await asyncio.to_thread(write_random_file, source, size)
-    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         blob = await room.put_blob(source, "large")
@@ -59,11 +57,11 @@ async def measure_round_trip(start_daemon: StartDaemon, tmp_path: Path, size: in
 
 
 @pytest.mark.system
-async def test_256_mib_blob(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    assert await measure_round_trip(start_daemon, tmp_path, 256 * 2**20) < MAX_MEMORY
+async def test_256_mib_blob(node: RunningBus, tmp_path: Path) -> None:
+    assert await measure_round_trip(node, tmp_path, 256 * 2**20) < MAX_MEMORY
 
 
 @pytest.mark.large
 @pytest.mark.timeout(600)
-async def test_2_gib_blob(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    assert await measure_round_trip(start_daemon, tmp_path, 2 * 2**30) < MAX_MEMORY
+async def test_2_gib_blob(node: RunningBus, tmp_path: Path) -> None:
+    assert await measure_round_trip(node, tmp_path, 2 * 2**30) < MAX_MEMORY

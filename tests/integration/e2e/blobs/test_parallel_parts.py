@@ -7,19 +7,19 @@ from pathlib import Path
 import pytest
 
 from tests.integration.e2e.blobs.upload_proxy import UploadProxy, upload_proxy
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
-from tests.support.node_options import StartDaemon
 from unibus.client._blobs.source import PART_SIZE
 
 SIZE = 6 * PART_SIZE
 
 
 @pytest.fixture
-async def daemon(start_daemon: StartDaemon) -> Daemon:
-    daemon = await start_daemon()
-    await BusEndpoint(daemon.url, daemon.data_dir).bootstrap()
-    return daemon
+async def daemon(node: RunningBus) -> Daemon:
+    await node.launch()
+    await node.bootstrap()
+    return node.daemon
 
 
 @pytest.fixture
@@ -53,22 +53,19 @@ async def test_client_falls_back_to_sequential_parts(daemon: Daemon, source: Pat
 
 
 @pytest.mark.system
-async def test_acknowledged_parts_survive_a_crash(daemon: Daemon, start_daemon: StartDaemon, source: Path) -> None:
-    bind_flags = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
+async def test_acknowledged_parts_survive_a_crash(daemon: Daemon, node: RunningBus, source: Path) -> None:
     kills: list[tuple[int, int]] = []
     async with upload_proxy(daemon.url) as proxy:
-        current_daemon = daemon
 
         async def kill(in_flight: int) -> None:
-            nonlocal current_daemon
             if in_flight and len(kills) < 2:
                 acknowledged = proxy.acked_offset
                 kills.append((acknowledged, in_flight))
-                await current_daemon.kill()
+                await node.daemon.kill()
                 (progress,) = (daemon.data_dir / "blobs" / "uploads").glob("*/progress")
                 _, received = struct.unpack(">QQ", progress.read_bytes())
                 disk_states.append((received, (progress.parent / "data").stat().st_size))
-                current_daemon = await start_daemon(*bind_flags)
+                await node.launch()
 
         disk_states: list[tuple[int, int]] = []
         proxy.on_ack = kill

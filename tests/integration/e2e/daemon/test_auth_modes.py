@@ -7,10 +7,9 @@ from typing import Any
 import aiohttp
 import nats
 
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.daemon import Daemon
 from tests.support.internals import context_of, directory_of
-from tests.support.node_options import StartDaemon
 from unibus.errors import NotFoundError
 from unibus.model.bodies import UserRevoke
 from unibus.model.subjects import events
@@ -39,34 +38,32 @@ async def assert_messaging_and_removal(endpoint: BusEndpoint) -> None:
             assert bob_reader.texts == ["one", "two"]
 
 
-async def test_default_mode_is_enforce(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
-    report = await fetch_posture(BusEndpoint(daemon.url, daemon.data_dir))
+async def test_default_mode_is_enforce(node: RunningBus) -> None:
+    await node.launch()
+    report = await fetch_posture(node)
     assert (report["bus_auth"], report["acl"], report["broker"]["auth"]) == ("enforce", True, "enforce")
     assert report["store"]["durable"] is report["broker"]["durable"] is True
     assert report["status"] == "ok"
 
 
-async def test_off_works_and_is_reported(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", "off")
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await assert_messaging_and_removal(endpoint)
-    report = await fetch_posture(endpoint)
+async def test_off_works_and_is_reported(node: RunningBus) -> None:
+    await node.launch("--bus-auth", "off")
+    await assert_messaging_and_removal(node)
+    report = await fetch_posture(node)
     assert (report["bus_auth"], report["acl"], report["broker"]["auth"]) == ("off", False, "off")
 
 
-async def test_off_accepts_anonymous_clients(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", "off")
+async def test_off_accepts_anonymous_clients(node: RunningBus) -> None:
+    daemon = await node.launch("--bus-auth", "off")
     client = await nats.connect(f"nats://127.0.0.1:{daemon.nats_port}", allow_reconnect=False)
     assert client.is_connected
     await client.close()
 
 
-async def test_off_neither_sends_nor_trusts_announced_records(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon("--bus-auth", "off")
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    await endpoint.bootstrap("mallory")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("mallory") as mallory:
+async def test_off_neither_sends_nor_trusts_announced_records(node: RunningBus) -> None:
+    await node.launch("--bus-auth", "off")
+    await node.bootstrap("mallory")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada, node.connect_as("mallory") as mallory:
         victim, attacker = await context_of(ada).connections.acquire(), await context_of(mallory).connections.acquire()
         await asyncio.gather(*context_of(ada).follower.tasks.values())
         change = (

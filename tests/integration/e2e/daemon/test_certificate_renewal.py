@@ -13,10 +13,10 @@ from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from nats.aio.client import Client as Nats
 
 from tests.support.builders import identity, user
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
-from tests.support.node_options import StartDaemon
 from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
 from tests.support.users import create_test_bus
@@ -35,9 +35,9 @@ def authority(tmp_path: Path) -> LocalCA:
 
 
 @pytest.fixture
-async def daemon(start_daemon: StartDaemon, authority: LocalCA) -> Daemon:
+async def daemon(node: RunningBus, authority: LocalCA) -> Daemon:
     chain, key = authority.server()
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
+    daemon = await node.launch("--tls-cert", str(chain), "--tls-key", str(key))
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     await create_test_bus(https_url(daemon), token, create_tls_context(authority.ca))
     return daemon
@@ -175,11 +175,11 @@ async def test_invalid_certificate_is_ignored_and_degrades_health(daemon: Daemon
 
 
 async def test_client_certificates_are_still_required_after_renewal(
-    start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
+    node: RunningBus, authority: LocalCA, tmp_path: Path
 ) -> None:
     client_ca = LocalCA(tmp_path / "clients")
     chain, key = authority.server()
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), "--tls-client-ca", str(client_ca.ca))
+    daemon = await node.launch("--tls-cert", str(chain), "--tls-key", str(key), "--tls-client-ca", str(client_ca.ca))
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.wait_for_log("certificate renewed")
@@ -200,16 +200,16 @@ async def test_restarted_broker_uses_the_validated_certificate(daemon: Daemon, a
     assert await listener_certificates(daemon, context) == before
 
 
-async def test_expiring_certificate_degrades_health(start_daemon: StartDaemon, authority: LocalCA) -> None:
+async def test_expiring_certificate_degrades_health(node: RunningBus, authority: LocalCA) -> None:
     chain, key = authority.server(expires_in=timedelta(days=6))
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
+    daemon = await node.launch("--tls-cert", str(chain), "--tls-key", str(key))
     health = await fetch_health(https_url(daemon), 5, create_tls_context(authority.ca))
     assert health.status == "degraded"
     assert any(reason.startswith("the certificate expires on") for reason in health.reasons)
 
 
-async def test_sighup_without_tls_is_harmless(start_daemon: StartDaemon) -> None:
-    daemon = await start_daemon()
+async def test_sighup_without_tls_is_harmless(node: RunningBus) -> None:
+    daemon = await node.launch()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.wait_for_log("nothing to renew: there is no certificate")
     assert (await fetch_health(daemon.url, 5)).status == "ok"

@@ -16,12 +16,12 @@ import nats
 import pytest
 
 from tests.support.builders import identity, user
-from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.bus import RunningBus
+from tests.support.clients import TIMEOUT
 from tests.support.daemon import Daemon, spawn
 from tests.support.directories import map_tree
 from tests.support.internals import context_of, state_of
 from tests.support.nats_server import write_fake_server
-from tests.support.node_options import StartDaemon
 from tests.support.processes import nats_server_pids, wait_nats_server_exit
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import encode_seed
@@ -63,9 +63,9 @@ def can_listen(port: int) -> bool:
 @pytest.mark.parametrize("signals", SIGNAL_SEQUENCES, ids=signal_names)
 @pytest.mark.system
 async def test_signals_leave_no_child_or_bound_port(
-    start_daemon: StartDaemon, data_dir: Path, signals: Sequence[signal.Signals]
+    node: RunningBus, data_dir: Path, signals: Sequence[signal.Signals]
 ) -> None:
-    daemon: Daemon = await start_daemon(launcher=spawn)
+    daemon = await node.launch(launcher=spawn)
     assert len(nats_server_pids(data_dir)) == 1
     for signum in signals:
         daemon.process.send_signal(signum)
@@ -79,11 +79,11 @@ async def test_signals_leave_no_child_or_bound_port(
 @pytest.mark.parametrize("signum", [HUP, signal.SIGPIPE], ids=["hup", "pipe"])
 @pytest.mark.system
 async def test_sighup_and_sigpipe_do_not_stop_the_daemon(
-    start_daemon: StartDaemon, data_dir: Path, signum: signal.Signals
+    node: RunningBus, data_dir: Path, signum: signal.Signals
 ) -> None:
-    daemon: Daemon = await start_daemon(launcher=spawn)
+    daemon = await node.launch(launcher=spawn)
     daemon.process.send_signal(signum)
-    await BusEndpoint(daemon.url, data_dir).bootstrap()
+    await node.bootstrap()
     assert len(nats_server_pids(data_dir)) == 1
     assert await daemon.stop() == 0
     assert nats_server_pids(data_dir) == []
@@ -160,19 +160,16 @@ def non_private_files(data_dir: Path) -> dict[str, str]:
 
 
 @pytest.mark.system
-async def test_arguments_environment_and_file_modes_expose_no_secrets(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_arguments_environment_and_file_modes_expose_no_secrets(node: RunningBus, data_dir: Path) -> None:
     umask = os.umask(0)  # the most permissive umask
     try:
-        daemon: Daemon = await start_daemon(launcher=spawn)
+        daemon = await node.launch(launcher=spawn)
     finally:
         os.umask(umask)
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    token = endpoint.token
+    token = node.token
     first = inspect_exposure(daemon)
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.send("kept")
         await room.put_blob(BytesIO(bytes(100_000)), "zeros")
@@ -181,7 +178,7 @@ async def test_arguments_environment_and_file_modes_expose_no_secrets(
     await daemon.kill()
     await wait_nats_server_exit(data_dir)
     modes_after_crash = non_private_files(data_dir)
-    after_restart = inspect_exposure(await start_daemon(launcher=spawn))
+    after_restart = inspect_exposure(await node.launch(launcher=spawn))
     assert [first.modes, second.modes, modes_after_crash, after_restart.modes] == [{}, {}, {}, {}]
     seed = identity("ada").signing.seed
     secrets = [token, encode_seed("U", seed), seed.hex(), b64u(seed), b64u(key), key.hex()]
@@ -197,17 +194,17 @@ def core_limits(pid: int) -> list[str]:
 
 
 @pytest.mark.system
-async def test_core_dumps_are_disabled(start_daemon: StartDaemon) -> None:
+async def test_core_dumps_are_disabled(node: RunningBus) -> None:
     """A core dump would write keys and in-flight requests to disk."""
-    daemon: Daemon = await start_daemon(launcher=spawn)
+    daemon = await node.launch(launcher=spawn)
     pids = daemon.process.pid, *nats_server_pids(daemon.data_dir)
     assert [core_limits(pid) for pid in pids] == [["0", "0"], ["0", "0"]]
 
 
 @pytest.mark.system
-async def test_shutdown_notifies_clients_and_completes_if_they_stay(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon: Daemon = await start_daemon(launcher=spawn)
-    login = identity("ada").nats_login(await BusEndpoint(daemon.url, data_dir).bootstrap(), user("ada"))
+async def test_shutdown_notifies_clients_and_completes_if_they_stay(node: RunningBus, data_dir: Path) -> None:
+    daemon = await node.launch(launcher=spawn)
+    login = identity("ada").nats_login(await node.bootstrap(), user("ada"))
     notified = asyncio.Event()
 
     async def on_lame_duck() -> None:

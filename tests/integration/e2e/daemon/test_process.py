@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.cli import DAEMON
-from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.clients import TIMEOUT
 from tests.support.daemon import run_until_exit, spawn
-from tests.support.node_options import StartDaemon
 from tests.support.processes import nats_server_pids
 from unibus._errors import BootstrapTokenError, StartupError, UnreachableError
 from unibus.client._http.health import fetch_health
@@ -47,11 +47,11 @@ def files(directory: Path) -> list[Path]:
     return list(directory.iterdir())
 
 
-async def test_bootstrap_token_is_private_and_single_use(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
+async def test_bootstrap_token_is_private_and_single_use(node: RunningBus, data_dir: Path) -> None:
+    daemon = await node.launch()
     token = data_dir / "bootstrap-token"
     assert (mode(token), mode(data_dir)) == (0o600, 0o700)
-    secret = BusEndpoint(daemon.url, data_dir).token
+    secret = node.token
     for wrong in ("", "x", secret[:-1], secret + "x"):
         with pytest.raises(BootstrapTokenError):
             await create_bus(daemon.url, EVE, wrong, "eve")
@@ -60,28 +60,26 @@ async def test_bootstrap_token_is_private_and_single_use(start_daemon: StartDaem
     with pytest.raises(BootstrapTokenError):
         await create_bus(daemon.url, EVE, secret, "eve")
     assert await daemon.stop() == 0
-    restarted = await start_daemon()
+    restarted = await node.launch()
     assert token not in files(data_dir)
     with pytest.raises(BootstrapTokenError):
         await create_bus(restarted.url, EVE, secret, "eve")
     assert secret not in str(daemon.log) + str(restarted.log)
 
 
-async def test_only_one_concurrent_bootstrap_succeeds(start_daemon: StartDaemon, data_dir: Path) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    attempts = [create_bus(endpoint.url, identity(name), endpoint.token, name) for name in ("ada", "eve", "bob")]
+async def test_only_one_concurrent_bootstrap_succeeds(node: RunningBus) -> None:
+    await node.launch()
+    attempts = [create_bus(node.url, identity(name), node.token, name) for name in ("ada", "eve", "bob")]
     outcomes = await asyncio.gather(*attempts, return_exceptions=True)
     assert sum(isinstance(outcome, str) for outcome in outcomes) == 1
 
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT], ids=["term", "int"])
 @pytest.mark.system
-async def test_signal_causes_a_clean_shutdown(
-    start_daemon: StartDaemon, data_dir: Path, signum: signal.Signals
-) -> None:
-    daemon = await start_daemon(launcher=spawn)
-    await BusEndpoint(daemon.url, data_dir).bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada:
+async def test_signal_causes_a_clean_shutdown(node: RunningBus, data_dir: Path, signum: signal.Signals) -> None:
+    daemon = await node.launch(launcher=spawn)
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
         await (await ada.create_room("ops")).send("a live connection")
         daemon.process.send_signal(signum)
         assert await daemon.wait() == 0
@@ -89,23 +87,22 @@ async def test_signal_causes_a_clean_shutdown(
     assert not [entry for entry in daemon.log if entry["level"] in {"error", "critical"}]
 
 
-async def test_acknowledged_data_survives_a_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+async def test_acknowledged_data_survives_a_crash(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
         position = await (await ada.create_room("ops")).send("kept")
     await daemon.kill()
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+    await node.launch()
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
         assert [user.handle for user in await ada.users()] == ["ada", "bob"]
         async for message in (await ada.room("ops")).messages("start"):
             assert (message.text, message.position) == ("kept", position)
             break
 
 
-async def test_data_directory_is_locked(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
+async def test_data_directory_is_locked(node: RunningBus, data_dir: Path) -> None:
+    daemon = await node.launch()
     status, stderr = await run_until_exit(data_dir)
     assert status == 1
     assert f"process {daemon.process.pid}" in last_line(stderr)
@@ -126,9 +123,9 @@ def replace(data_dir: Path) -> None:
 
 @pytest.mark.parametrize("change", [move, replace])
 async def test_exits_when_the_data_directory_is_moved(
-    start_daemon: StartDaemon, data_dir: Path, change: Callable[[Path], None]
+    node: RunningBus, data_dir: Path, change: Callable[[Path], None]
 ) -> None:
-    daemon = await start_daemon()
+    daemon = await node.launch()
     change(data_dir)
     assert await daemon.wait() == 1
     assert f"the data directory {data_dir} was moved, replaced or deleted" in last_line(daemon.stderr)
@@ -163,12 +160,12 @@ async def test_environment_sets_options_except_version(data_dir: Path) -> None:
 
 
 @pytest.mark.system
-async def test_initialized_kv_node_prints_no_bootstrap_hint(start_daemon: StartDaemon, data_dir: Path) -> None:
-    first = await start_daemon("--store", "kv")
+async def test_initialized_kv_node_prints_no_bootstrap_hint(node: RunningBus) -> None:
+    first = await node.launch("--store", "kv")
     await first.wait_for_log("this bus has no users yet")
-    await create_bus(first.url, ADA, BusEndpoint(first.url, data_dir).token, "ada")
+    await create_bus(first.url, ADA, node.token, "ada")
     assert await first.stop() == 0
-    restarted = await start_daemon("--store", "kv")
+    restarted = await node.launch("--store", "kv")
     assert await restarted.stop() == 0
     assert restarted.process.stdout is not None
     assert b"no users" not in restarted.banner + await restarted.process.stdout.read()

@@ -17,10 +17,10 @@ import pytest
 from nats.aio.client import Client as Nats
 
 from tests.support.builders import identity, user
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, join_bus, tail
 from tests.support.daemon import Daemon, run_until_exit, spawn
 from tests.support.directories import read_tree
-from tests.support.node_options import StartDaemon
 from tests.support.pki import HOUR, LocalCA
 from tests.support.processes import nats_server_pids
 from tests.support.users import create_test_bus
@@ -74,9 +74,9 @@ def authority(tmp_path: Path) -> LocalCA:
 
 
 @pytest.fixture
-async def tls_node(start_daemon: StartDaemon, authority: LocalCA) -> TlsNode:
+async def tls_node(node: RunningBus, authority: LocalCA) -> TlsNode:
     """An initialized bus with TLS."""
-    daemon = await start_daemon(*tls_flags(authority.server()))
+    daemon = await node.launch(*tls_flags(authority.server()))
     tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca))
     await tls_node.bootstrap()
     return tls_node
@@ -113,8 +113,8 @@ async def nats_connection(
     return client
 
 
-async def test_create_and_join_require_certificate_verification(start_daemon: StartDaemon, authority: LocalCA) -> None:
-    daemon = await start_daemon(*tls_flags(authority.server()))
+async def test_create_and_join_require_certificate_verification(node: RunningBus, authority: LocalCA) -> None:
+    daemon = await node.launch(*tls_flags(authority.server()))
     url, ada, bob = f"https://127.0.0.1:{daemon.http_port}", identity("ada"), identity("bob")
     insecure_context = ssl.create_default_context()
     insecure_context.check_hostname, insecure_context.verify_mode = False, ssl.CERT_NONE
@@ -210,11 +210,9 @@ async def test_context_without_hostname_check_is_rejected(tls_node: TlsNode) -> 
             pass
 
 
-async def test_tls_ca_requires_client_certificates(
-    start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
-) -> None:
+async def test_tls_ca_requires_client_certificates(node: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     client_ca = LocalCA(tmp_path / "clients", "clients")
-    daemon = await start_daemon(*tls_flags(authority.server(), "--tls-client-ca", client_ca.ca))
+    daemon = await node.launch(*tls_flags(authority.server(), "--tls-client-ca", client_ca.ca))
     tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca, client_ca.client()))
     await tls_node.bootstrap()
     async with asyncio.timeout(TIMEOUT), tls_node.connect_as() as ada:
@@ -285,7 +283,7 @@ def exposed_bytes(daemon: Daemon) -> bytes:
 
 
 @pytest.mark.system
-async def test_private_key_is_not_exposed(start_daemon: StartDaemon, authority: LocalCA) -> None:
-    daemon = await start_daemon(*tls_flags(authority.server()), launcher=spawn)
+async def test_private_key_is_not_exposed(node: RunningBus, authority: LocalCA) -> None:
+    daemon = await node.launch(*tls_flags(authority.server()), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]
     assert secret not in exposed_bytes(daemon)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients import BusEndpoint
+from tests.support.bus import RunningBus
 from tests.support.daemon import Daemon
 from tests.support.health_checks import (
     assert_serving,
@@ -23,15 +23,14 @@ from tests.support.health_checks import (
     wait_for_health,
 )
 from tests.support.nats_server import write_script, write_server_wrapper
-from tests.support.node_options import StartDaemon
 from tests.support.processes import TIMEOUT, kill_nats_server, nats_server_pids, wait_nats_server_exit
 from unibus.server.broker.process import binary
 
 FAULTS = pytest.mark.faults
 
 
-async def test_killed_broker_is_restarted(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
+async def test_killed_broker_is_restarted(node: RunningBus) -> None:
+    daemon = await node.launch()
     await populate_bus(daemon)
     kill_nats_server(daemon.data_dir)
     entry = await daemon.wait_for_log("nats-server is down")
@@ -42,8 +41,8 @@ async def test_killed_broker_is_restarted(start_daemon: StartDaemon) -> None:
 
 
 @pytest.mark.faults
-async def test_hung_broker_is_restarted(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
+async def test_hung_broker_is_restarted(node: RunningBus) -> None:
+    daemon = await node.launch()
     await populate_bus(daemon)
     (pid,) = nats_server_pids(daemon.data_dir)
     os.kill(pid, signal.SIGSTOP)
@@ -56,8 +55,8 @@ async def test_hung_broker_is_restarted(start_daemon: StartDaemon) -> None:
 
 
 @pytest.mark.faults
-async def test_hung_broker_does_not_block_shutdown(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
+async def test_hung_broker_does_not_block_shutdown(node: RunningBus) -> None:
+    daemon = await node.launch()
     await populate_bus(daemon)
     (pid,) = nats_server_pids(daemon.data_dir)
     os.kill(pid, signal.SIGSTOP)
@@ -66,12 +65,12 @@ async def test_hung_broker_does_not_block_shutdown(start_daemon: StartDaemon) ->
 
 
 @pytest.mark.faults
-async def test_slow_broker_startup_is_tolerated(start_daemon: StartDaemon, tmp_path: Path) -> None:
+async def test_slow_broker_startup_is_tolerated(node: RunningBus, tmp_path: Path) -> None:
     server = write_script(
         tmp_path / "nats-server",
         f'case "$1" in --version|-t) ;; *) sleep 3;; esac\nexec {binary.find(None)} "$@"',
     )
-    daemon: Daemon = await start_daemon("--nats-server", str(server))
+    daemon = await node.launch("--nats-server", str(server))
     await populate_bus(daemon)
     kill_nats_server(daemon.data_dir)
     await wait_for_health(daemon, is_broker_down)
@@ -84,11 +83,9 @@ async def test_slow_broker_startup_is_tolerated(start_daemon: StartDaemon, tmp_p
     ["another program", *(pytest.param(x, marks=FAULTS) for x in ("nothing", "an old server", "no program"))],
 )
 @pytest.mark.system
-async def test_daemon_exits_if_the_binary_stays_invalid(
-    start_daemon: StartDaemon, tmp_path: Path, replacement: str
-) -> None:
+async def test_daemon_exits_if_the_binary_stays_invalid(node: RunningBus, tmp_path: Path, replacement: str) -> None:
     path = tmp_path / "nats-server"
-    daemon: Daemon = await start_daemon("--nats-server", str(write_server_wrapper(path)))
+    daemon = await node.launch("--nats-server", str(write_server_wrapper(path)))
     if replacement == "nothing":
         path.unlink()
     elif replacement == "no program":
@@ -110,9 +107,9 @@ async def test_daemon_exits_if_the_binary_stays_invalid(
     assert len(failures) > 2, "the daemon should retry before it exits"
 
 
-async def test_restart_waits_for_a_binary_upgrade(start_daemon: StartDaemon, tmp_path: Path) -> None:
+async def test_restart_waits_for_a_binary_upgrade(node: RunningBus, tmp_path: Path) -> None:
     path = tmp_path / "nats-server"
-    daemon: Daemon = await start_daemon("--nats-server", str(write_server_wrapper(path)))
+    daemon = await node.launch("--nats-server", str(write_server_wrapper(path)))
     await populate_bus(daemon)
     write_script(path, "echo half of it")
     kill_nats_server(daemon.data_dir)
@@ -122,8 +119,8 @@ async def test_restart_waits_for_a_binary_upgrade(start_daemon: StartDaemon, tmp
     await assert_serving(daemon)
 
 
-async def test_restart_waits_for_a_busy_port(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
+async def test_restart_waits_for_a_busy_port(node: RunningBus) -> None:
+    daemon = await node.launch()
     await populate_bus(daemon)
     with socket.socket() as blocker:
         blocker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -190,36 +187,34 @@ def remove_all(data_dir: Path) -> None:
     ],
 )
 @pytest.mark.system
-async def test_message_loss_is_reported_until_acknowledged(
-    start_daemon: StartDaemon, damage: Callable[[Path], None]
-) -> None:
+async def test_message_loss_is_reported_until_acknowledged(node: RunningBus, damage: Callable[[Path], None]) -> None:
     """nats-server itself reports healthy after such a loss."""
-    first: Daemon = await start_daemon()
+    first: Daemon = await node.launch()
     await populate_bus(first)
     assert await first.stop() == 0
     damage(first.data_dir)
     for _ in range(2):  # the report survives a restart
-        daemon: Daemon = await start_daemon()
+        daemon = await node.launch()
         (reason,) = (await get_health(daemon))["reasons"]
         assert reason.startswith("acknowledged messages are lost: the store ")
         assert str(daemon.data_dir) not in reason, "/healthz is public"
         assert (await daemon.wait_for_log("messages are lost"))["level"] == "error"
-        async with asyncio.timeout(TIMEOUT), BusEndpoint(daemon.url, daemon.data_dir).connect_as("ada") as ada:
+        async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
             await (await ada.room("ops")).send("after the loss")
         assert await daemon.stop() == 0
     (first.data_dir / "messages-checkpoint").unlink()
-    assert is_healthy(await get_health(await start_daemon()))
+    assert is_healthy(await get_health(await node.launch()))
 
 
 @pytest.mark.system
-async def test_recoverable_metadata_damage_is_not_a_loss(start_daemon: StartDaemon) -> None:
-    first: Daemon = await start_daemon()
+async def test_recoverable_metadata_damage_is_not_a_loss(node: RunningBus) -> None:
+    first: Daemon = await node.launch()
     await populate_bus(first)
     assert await first.stop() == 0
     stream = block_file(first.data_dir).parents[1]
     (stream / "meta.inf").write_bytes(os.urandom(64))
     (stream / "meta.sum").unlink()
     (stream / "msgs" / "index.db").write_bytes(os.urandom(64))
-    daemon: Daemon = await start_daemon()
+    daemon = await node.launch()
     assert is_healthy(await get_health(daemon))
     await assert_serving(daemon)

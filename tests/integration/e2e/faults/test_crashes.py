@@ -4,10 +4,9 @@ import asyncio
 
 import pytest
 
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint, tail
-from tests.support.daemon import Daemon
 from tests.support.load import assert_delivered_once_in_order, send_numbered
-from tests.support.node_options import StartDaemon
 from tests.support.processes import kill_nats_server, wait_nats_server_exit
 from unibus.errors import NotFoundError
 
@@ -15,21 +14,19 @@ MESSAGE_COUNT = 6000
 TIMEOUT = 45.0  # seconds
 
 
-async def test_daemon_crash_under_load(start_daemon: StartDaemon) -> None:
-    daemon: Daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
-    bind_flags = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+async def test_daemon_crash_under_load(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         async with tail(await bob.room("ops")) as reader:
             sender = asyncio.create_task(send_numbered(room, MESSAGE_COUNT))
             await reader.wait_for(MESSAGE_COUNT // 3)
             await daemon.kill()
-            await wait_nats_server_exit(endpoint.data_dir)
+            await wait_nats_server_exit(node.data_dir)
             assert not sender.done()
-            await start_daemon(*bind_flags)
+            await node.launch()
             acknowledged = await sender
             await reader.wait_for(MESSAGE_COUNT)
             assert_delivered_once_in_order(acknowledged, reader)

@@ -12,10 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint, join_bus, tail
-from tests.support.daemon import Daemon
 from tests.support.internals import context_of, directory_of
-from tests.support.node_options import StartDaemon
 from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
 from unibus._errors import UnreachableError
@@ -43,11 +42,11 @@ class ProxiedCluster:
 
 
 @pytest.fixture
-async def cluster(start_daemon: StartDaemon, data_dir: Path) -> AsyncIterator[ProxiedCluster]:
+async def cluster(node: RunningBus, data_dir: Path) -> AsyncIterator[ProxiedCluster]:
     """Three nodes of a bus with ada and bob."""
-    daemon: Daemon = await start_daemon()
+    daemon = await node.launch()
     async with proxied_nodes(daemon.http_port, daemon.nats_port, 3) as nodes:
-        instance = ProxiedCluster(nodes, BusEndpoint(",".join(node.url for node in nodes), data_dir))
+        instance = ProxiedCluster(nodes, BusEndpoint(",".join(proxy.url for proxy in nodes), data_dir))
         await instance.endpoint.bootstrap("bob")
         yield instance
 

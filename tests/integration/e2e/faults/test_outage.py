@@ -2,13 +2,12 @@
 
 import asyncio
 import contextlib
-from pathlib import Path
 
 import pytest
 
 from tests.support.builders import identity
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
-from tests.support.node_options import StartDaemon
+from tests.support.bus import RunningBus
+from tests.support.clients import TIMEOUT, tail
 from unibus import Room, connect
 from unibus.client._signals.signals import SEND_TIMEOUT
 from unibus.errors import ReplyTimeoutError, RequestError
@@ -16,15 +15,13 @@ from unibus.errors import ReplyTimeoutError, RequestError
 REQUEST_TIMEOUT = 1.0  # seconds for a call to the control plane
 
 
-async def test_messages_sent_during_an_outage_arrive(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    bind_flags = "--http-bind", f"127.0.0.1:{daemon.http_port}", "--nats-bind", f"127.0.0.1:{daemon.nats_port}"
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap()
+async def test_messages_sent_during_an_outage_arrive(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap()
     async with (
         asyncio.timeout(TIMEOUT),
-        connect(endpoint.url, identity("ada"), timeout=REQUEST_TIMEOUT) as sender,
-        connect(endpoint.url, identity("ada"), timeout=REQUEST_TIMEOUT) as reader,
+        connect(node.url, identity("ada"), timeout=REQUEST_TIMEOUT) as sender,
+        connect(node.url, identity("ada"), timeout=REQUEST_TIMEOUT) as reader,
     ):
         room = await sender.create_room("ops")
         async with tail(await reader.room("ops")) as room_reader:
@@ -34,7 +31,7 @@ async def test_messages_sent_during_an_outage_arrive(start_daemon: StartDaemon, 
             futures = [room.send_nowait(f"meanwhile {number}") for number in range(3)]
             await asyncio.sleep(1.5 * REQUEST_TIMEOUT)  # outlast the request timeout
             futures.append(room.send_nowait("and then"))
-            await start_daemon(*bind_flags)
+            await node.launch()
             for future in futures:
                 await future
             assert await room_reader.wait_for(5) == [
@@ -45,12 +42,10 @@ async def test_messages_sent_during_an_outage_arrive(start_daemon: StartDaemon, 
 
 
 @pytest.mark.system
-async def test_responder_survives_a_daemon_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    bind_flags = "--http-bind", f"127.0.0.1:{daemon.http_port}", "--nats-bind", f"127.0.0.1:{daemon.nats_port}"
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+async def test_responder_survives_a_daemon_crash(node: RunningBus) -> None:
+    daemon = await node.launch()
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
 
@@ -65,7 +60,7 @@ async def test_responder_survives_a_daemon_crash(start_daemon: StartDaemon, data
         await (await bob.room("ops")).listen()
         with pytest.raises(ReplyTimeoutError):
             await room.request("bob", "first", timeout=SEND_TIMEOUT + 1)
-        await start_daemon(*bind_flags)
+        await node.launch()
         while True:
             with contextlib.suppress(RequestError):
                 assert await room.request("bob", "second") == b"second"

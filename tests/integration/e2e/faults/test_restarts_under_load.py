@@ -7,10 +7,10 @@ from itertools import chain
 
 import pytest
 
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint, Tail, tail
 from tests.support.daemon import Daemon
 from tests.support.load import MAX_IN_FLIGHT
-from tests.support.node_options import StartDaemon
 from tests.support.processes import kill_nats_server
 from unibus import Message, Room
 from unibus.client._sending.batching import PublishFuture
@@ -83,27 +83,27 @@ async def assert_messages_survive(daemon: Daemon, kills: int) -> None:
 
 
 @pytest.mark.system
-async def test_messages_survive_two_kills(start_daemon: StartDaemon) -> None:
-    await assert_messages_survive(await start_daemon(), 2)
+async def test_messages_survive_two_kills(node: RunningBus) -> None:
+    await assert_messages_survive(await node.launch(), 2)
 
 
 @pytest.mark.faults
 @pytest.mark.timeout(240)
-async def test_messages_survive_ten_kills(start_daemon: StartDaemon) -> None:
-    await assert_messages_survive(await start_daemon(), KILLS)
+async def test_messages_survive_ten_kills(node: RunningBus) -> None:
+    await assert_messages_survive(await node.launch(), KILLS)
 
 
 @pytest.mark.parametrize("history", ["shared", "since-join"])
 @pytest.mark.system
-async def test_member_added_under_load_sees_no_gaps_or_duplicates(start_daemon: StartDaemon, history: History) -> None:
-    daemon = await start_daemon()
-    endpoint, stop = BusEndpoint(daemon.url, daemon.data_dir), asyncio.Event()
-    await endpoint.bootstrap("bob", "cyd")
+async def test_member_added_under_load_sees_no_gaps_or_duplicates(node: RunningBus, history: History) -> None:
+    await node.launch()
+    stop = asyncio.Event()
+    await node.bootstrap("bob", "cyd")
     async with (
         asyncio.timeout(60),
-        endpoint.connect_as("ada") as ada,
-        endpoint.connect_as("bob") as bob,
-        endpoint.connect_as("cyd") as cyd,
+        node.connect_as("ada") as ada,
+        node.connect_as("bob") as bob,
+        node.connect_as("cyd") as cyd,
     ):
         room = await ada.create_room("ops", history)
         await room.add("bob")

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import user
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, state_of
-from tests.support.node_options import StartDaemon
 from tests.support.processes import kill_nats_server
 from tests.support.users import add_users
 from unibus.errors import UnknownUserError
@@ -156,11 +156,10 @@ async def test_no_follow_finishes_in_an_empty_room(endpoint: BusEndpoint) -> Non
 
 
 @pytest.mark.system
-async def test_no_follow_resumes_after_a_reconnect(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    await endpoint.bootstrap()
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
+async def test_no_follow_resumes_after_a_reconnect(node: RunningBus, data_dir: Path) -> None:
+    await node.launch()
+    await node.bootstrap()
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         texts = [f"{number} {'x' * 200_000}" for number in range(60)]  # more than the flow control window
         for text in texts:

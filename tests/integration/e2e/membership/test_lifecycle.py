@@ -1,30 +1,29 @@
 """The core flow: create a bus, exchange encrypted messages and remove a member, with no secrets on the server."""
 
 import asyncio
-from pathlib import Path
 
 import nats.errors
 import pytest
 from nats.aio.client import Client
 
 from tests.support.builders import identity, user
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, state_of
-from tests.support.node_options import StartDaemon
 from unibus.errors import NotFoundError, UnknownUserError
 from unibus.model import subjects
 from unibus.model.records import room_log
 from unibus.server.daemon.node import Node
 
 
-async def test_messaging_and_removal(start_daemon: StartDaemon, data_dir: Path) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    await endpoint.bootstrap("bob", "cyd")
+async def test_messaging_and_removal(node: RunningBus) -> None:
+    await node.launch()
+    await node.bootstrap("bob", "cyd")
     async with (
         asyncio.timeout(TIMEOUT),
-        endpoint.connect_as("ada") as ada,
-        endpoint.connect_as("bob") as bob,
-        endpoint.connect_as("cyd") as cyd,
+        node.connect_as("ada") as ada,
+        node.connect_as("bob") as bob,
+        node.connect_as("cyd") as cyd,
     ):
         room = await ada.create_room("ops")
         await room.add("bob")
@@ -53,7 +52,7 @@ async def test_messaging_and_removal(start_daemon: StartDaemon, data_dir: Path) 
             async with tail(cyd_room) as new_reader:
                 assert isinstance(await new_reader.wait_error(), NotFoundError)
         assert ada_reader.rejected == bob_reader.rejected == []
-    on_disk = endpoint.bytes_on_disk()
+    on_disk = node.bytes_on_disk()
     for secret in ("hello from ada", "hi from bob", "without cyd", identity("ada").seed, identity("cyd").seed):
         assert secret.encode() not in on_disk
     assert room.id.encode() in on_disk  # control: the search finds non-secret values

@@ -10,9 +10,9 @@ import nats.errors
 import pytest
 
 from tests.support.builders import MOVE_ACTIONS, first_identity, identity, user
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, join_bus, tail
 from tests.support.internals import context_of, directory_of, state_of
-from tests.support.node_options import StartDaemon
 from unibus import connect
 from unibus._errors import InviteExpiredError, InviteRevokedError, InviteUnknownError, InviteUsedError, WrongBusError
 from unibus.crypto.encoding import b64u
@@ -236,12 +236,11 @@ async def _flush_audit_log(node: Node) -> int:
     return len(await node.state.audit.read(0, 1000))
 
 
-async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, data_dir: Path) -> None:
-    daemon = await start_daemon()
-    endpoint = BusEndpoint(daemon.url, data_dir)
-    bootstrap_token = endpoint.token
-    await endpoint.bootstrap("bob")
-    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+async def test_logs_contain_no_secrets_or_messages(node: RunningBus) -> None:
+    daemon = await node.launch()
+    bootstrap_token = node.token
+    await node.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), node.connect_as("ada") as ada, node.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         invite = await ada.admin.invite_user()

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.bus import RunningBus
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
-from tests.support.node_options import StartDaemon
 from tests.support.proxies import Proxy, ProxyState
 from unibus import Client, Room
 from unibus._errors import BrokerUnavailableError, UnreachableError
@@ -46,10 +46,10 @@ OPERATIONS: dict[str, Operation] = {
 
 
 @pytest.mark.parametrize("used", [False, True], ids=["unused", "used"])
-async def test_operations_on_a_closed_client_fail(start_daemon: StartDaemon, data_dir: Path, *, used: bool) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("ada") as client:
+async def test_operations_on_a_closed_client_fail(node: RunningBus, *, used: bool) -> None:
+    await node.launch()
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as client:
         room = await client.create_room("ops")
         await room.add("bob")
         if used:
@@ -62,13 +62,13 @@ async def test_operations_on_a_closed_client_fail(start_daemon: StartDaemon, dat
         assert asyncio.all_tasks() <= before, name
 
 
-async def test_cancelled_close_still_stops_all_tasks(start_daemon: StartDaemon, data_dir: Path) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    await endpoint.bootstrap()
+async def test_cancelled_close_still_stops_all_tasks(node: RunningBus) -> None:
+    await node.launch()
+    await node.bootstrap()
     before, closing = asyncio.all_tasks(), asyncio.Event()
 
     async def use_client() -> None:
-        async with endpoint.connect_as("ada") as client:
+        async with node.connect_as("ada") as client:
             await (await client.create_room("ops")).send("something")
             closing.set()
 
@@ -81,17 +81,17 @@ async def test_cancelled_close_still_stops_all_tasks(start_daemon: StartDaemon, 
 
 
 @pytest.mark.system
-async def test_close_stops_retrying_operations(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
-    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("ada") as ada:
+async def test_close_stops_retrying_operations(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
+    await node.launch()
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada:
         ops, files = await ada.create_room("ops"), await ada.create_room("files")
         await ops.add("bob")
         await files.add("bob")
         await ops.send("a message whose key is still to be fetched")
         blob = await files.put_blob(io.BytesIO(bytes(500_000)), "zeros")
     download_started = asyncio.Event()
-    async with Proxy(int(endpoint.url.rpartition(":")[2]), down=100_000) as proxy:
+    async with Proxy(int(node.url.rpartition(":")[2]), down=100_000) as proxy:
         async with BusEndpoint(proxy.url, data_dir).connect_as("bob") as bob:
             room, other = await bob.room(ops.id), await bob.room(files.id)
             await context_of(bob).connections.acquire()

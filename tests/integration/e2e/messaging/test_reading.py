@@ -13,7 +13,7 @@ import pytest
 from pydantic import BaseModel
 
 from tests.support.builders import identity
-from tests.support.cli import CliDaemon
+from tests.support.bus import run_bus_sync
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of, session_of
 from unibus import Client, Event, RejectedFrame, Room
@@ -31,8 +31,7 @@ class Reading(BaseModel):
 
 @pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BusEndpoint]:
-    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
-        endpoint = BusEndpoint(daemon.url, daemon.data_dir)
+    with run_bus_sync(tmp_path_factory.mktemp("daemon")) as endpoint:
         asyncio.run(endpoint.bootstrap("bob", "cyd"))
         yield endpoint
 

@@ -84,6 +84,11 @@ test-versions: $(RUNTIME) ## the quick tests with the lowest and the newest allo
 chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 20 minutes
 	@tests/system/chaos/run
 
+.PHONY: test-long
+test-long: SUITES := test-slow test-faults test-large test-versions test-desktop test-container test-compat test-deploy chaos
+test-long: ## all long suites, or those in SUITES, one at a time; keeps logs and prints a table; needs root; hours
+	@tests/run-suites $(SUITES)
+
 check: $(STAMP) ## types, lint, format and layers
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .

@@ -29,6 +29,8 @@ class Firefox:
         data = json.dumps([0, 0, f"WebDriver:{command}", parameters]).encode()
         self._writer.write(b"%d:%s" % (len(data), data))
         _, _, error, result = await self.read()
+        if error and command == "ExecuteScript" and "Document was unloaded" in error["message"]:
+            return None  # the page is navigating, as it does after pairing, and `wait_for` tries again
         assert error is None, error
         return result.get("value")
 

@@ -41,7 +41,9 @@ async def say(page: Page, text: str) -> None:
 
 async def press(page: Page | Locator, *buttons: str) -> None:
     for name in buttons:
-        await page.get_by_role("button", name=name, exact=True).press("Enter")
+        button = page.get_by_role("button", name=name, exact=True)
+        await expect(button).to_be_enabled()  # unlike a click, a key press does not wait for this
+        await button.press("Enter")
 
 
 async def submit(page: Page, button: str) -> None:

@@ -76,8 +76,13 @@ async def test_unread_bar_leaves_the_mark_visible(chat: Chat, node: RunningBus, 
     await page.evaluate("location.hash = '/attention'")
     await expect(page.locator(".timeline")).to_have_count(0)
     await chat.room.add(handle)
-    await asyncio.gather(*(chat.room.send_nowait(f"message {number}") for number in range(150)))
+    # The bar needs unread messages above the view. With an unseen mention, a jump to the end leaves them unread.
+    texts = [f"message {number}" for number in range(150)]
+    texts[75] = "@ada"
+    await asyncio.gather(*map(chat.room.send_nowait, texts))
+    await expect(page.locator(".rooms")).to_contain_text("99+")
     await page.evaluate(f"location.hash = '/{chat.room.id}'")
+    await press(page, "Jump to latest")
     await see(page, "Mark as read")
     await check_screen(page, f"unread-and-mark-{width}", "Readable by chat.example.org")
     mark = await page.locator(".readers").bounding_box()

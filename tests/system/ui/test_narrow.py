@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.cluster import open_cluster
 from tests.support.ui import account_of
-from tests.system.ui.pages import OpenPage, check_screen, visit
+from tests.system.ui.pages import OpenPage, check_screen, see, visit
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
 VARIANTS: list[tuple[int, Literal["light", "dark"]]] = [(1280, "light"), (800, "light"), (390, "light"), (390, "dark")]
@@ -32,6 +32,7 @@ async def test_tables_fit(open_page: OpenPage, tmp_path: Path) -> None:
             for handle in (None, "m" * 32):
                 await ada.admin.invite_user(handle=handle)
         page = await open_page(account_of("ada", cluster.urls(), tmp_path, cluster.ca))
+        await see(page, "Welcome to")  # the redirect to the first room could overtake an earlier click
         for screen, text in SCREENS.items():
             await page.set_viewport_size({"width": 1280, "height": 800})
             await visit(page, screen)

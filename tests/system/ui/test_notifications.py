@@ -175,7 +175,9 @@ async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: Running
 
 
 @pytest.mark.slow
-async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None:
+async def test_levels_apply_and_persist(team: Team, open_page: OpenPage, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Otherwise an alert in the open room is held for 35 of the 45 seconds that this test waits for it.
+    monkeypatch.setattr("unibus.apps.ui.routes.rooms.WATCH_SECONDS", 0)
     async with serve_ui(team.ada) as link:
         page = await record_notifications(await open_page(link))
         await set_level(page, "Nothing")
@@ -187,7 +189,7 @@ async def test_levels_apply_and_persist(team: Team, open_page: OpenPage) -> None
         assert await list_titles(page) == {"Urgent: bob in general"}
         # The return to general must arrive before the stop, or the next page opens on ops and reads its alert.
         async with page.expect_response(
-            lambda it: it.url.endswith(f"{team.general.id}/visit") and "watching" not in str(it.request.post_data)
+            lambda sent: sent.url.endswith(f"{team.general.id}/visit") and "watching" not in str(sent.request.post_data)
         ):
             await set_level(page, "Mentions and urgent alerts")
         await expect(page.locator(".rooms .count")).to_have_count(0)

@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,8 @@ from unibus.client._config.identity_file import load_identity, new_identity, sav
 from unibus.crypto.identity import IdentityKeys
 
 UserFactory = Callable[[str], CliUser]
-ROOM_COUNT = 70
+RoomFactory = Callable[[], str]
+_room_numbers = count()
 
 
 @pytest.fixture(scope="session")
@@ -59,21 +61,19 @@ def add_user(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> UserFactory:
     return create
 
 
-@pytest.fixture(scope="session")
-def rooms(daemon: RunningBus, ada: CliUser) -> list[str]:
-    """Names of rooms owned by ada, created in bulk because each CLI invocation is slow."""
-    names = [f"room-{number}" for number in range(ROOM_COUNT)]
+@pytest.fixture
+def add_room(daemon: RunningBus, ada: CliUser) -> RoomFactory:
+    """A factory of rooms that ada owns. It returns their names."""
 
-    async def create() -> None:
+    async def create() -> str:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
-            for name in names:
-                await client.create_room(name)
+            room = await client.create_room(f"room-{next(_room_numbers)}")
+        return room.name
 
-    asyncio.run(create())
-    return names
+    return lambda: asyncio.run(create())
 
 
 @pytest.fixture
-def room(rooms: list[str]) -> str:
+def room(add_room: RoomFactory) -> str:
     """A room owned by ada that no other test uses."""
-    return rooms.pop()
+    return add_room()

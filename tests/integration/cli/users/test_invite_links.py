@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from mcp import Client, StdioServerParameters
 
-from tests.integration.cli.conftest import UserFactory
+from tests.integration.cli.conftest import RoomFactory, UserFactory
 from tests.support.cli import CliUser
 from tests.support.cli_devices import fail, link, on_terminal, succeed
 from tests.support.hosted import serve_https
@@ -50,9 +50,9 @@ def test_failure_leaves_no_user_and_no_open_invite(ada: CliUser, authority: Loca
 
 
 def test_hosted_user_is_marked_until_and_after_moving_out(
-    ada: CliUser, authority: LocalCA, outsider: CliUser, add_user: UserFactory, rooms: list[str], tmp_path: Path
+    ada: CliUser, authority: LocalCA, outsider: CliUser, add_user: UserFactory, add_room: RoomFactory, tmp_path: Path
 ) -> None:
-    family, other, later, gran = rooms.pop(), rooms.pop(), rooms.pop(), outsider
+    family, other, later, gran = add_room(), add_room(), add_room(), outsider
     before = ada.run_ok("room", "show", other)
 
     def join_and_lose_the_response(token: str) -> None:

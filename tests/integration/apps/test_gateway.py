@@ -177,6 +177,7 @@ async def test_long_alert_group_is_attached_whole(http: aiohttp.ClientSession, o
     assert len({message.text for message in await ops.history(2)}) == 2
 
 
+@pytest.mark.extended
 async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
     labels = {"alertname": "Down", "severity": "critical"} | {f"label{n}": "x" * 40 for n in range(20)}
     alerts = [{"status": "firing", "labels": labels | {"host": str(number)}} for number in range(4500)]
@@ -368,6 +369,7 @@ async def test_rejected_requests_say_why_and_store_nothing(
     assert (await ops.history(1), await ops.blobs()) == before
 
 
+@pytest.mark.extended
 async def test_advised_commands_do_what_the_gateway_cannot(
     http: aiohttp.ClientSession, gateway: Gateway, app_bus: AppBus, ops: Room
 ) -> None:
@@ -449,6 +451,7 @@ async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: A
         assert ([m.text for m in await original.history()], await impostor.history()) == (["first"], [])
 
 
+@pytest.mark.extended
 async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: Gateway, tmp_path: Path) -> None:
     authority = LocalCA(tmp_path)
     certificate, key = authority.server()

@@ -119,6 +119,7 @@ async def test_invalid_requests_ask_nothing(app_bus: AppBus, story: Story) -> No
     assert await story.room.history() == []
 
 
+@pytest.mark.extended
 async def test_continuing_after_a_restart(app_bus: AppBus, story: Story) -> None:
     token, other = story.add_token(LONG_NAME + "1"), story.add_token(LONG_NAME + "2")
     key = {"Idempotency-Key": "run 7"}

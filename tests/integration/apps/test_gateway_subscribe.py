@@ -114,6 +114,7 @@ async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: l
     assert [event["id"] for event in await poll(phone, topics, f"since={ids[30]}")] == ids[31:]
 
 
+@pytest.mark.extended
 async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     room, numbers = rooms[0], [str(number) for number in range(120)]
     await asyncio.gather(*map(room.send, numbers))
@@ -138,6 +139,7 @@ async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]
         assert await response.text() == "alert\n"
 
 
+@pytest.mark.extended
 async def test_long_message_links_to_its_text(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     await rooms[0].send("é" * 100_000)
     (event,) = await poll(phone, rooms[0].name)

@@ -169,6 +169,7 @@ async def test_waits_continue_after_a_restart(app_bus: AppBus) -> None:
             assert [(await wait(agent))[1] for _ in range(2)] == ["while stopped", "my turn"]
 
 
+@pytest.mark.extended
 async def test_two_servers_with_one_identity_get_every_message(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as first, start_agent(app_bus, first.room) as second:
         await first.room.send("hello")
@@ -282,6 +283,7 @@ async def test_read_only_server_cannot_send(app_bus: AppBus) -> None:
 
 
 @pytest.mark.parametrize("line", ["compiling\n", "\x01\U0001f600\u8a9e" * 3], ids=["ascii", "expanding"])
+@pytest.mark.extended
 async def test_long_messages_are_cut_and_can_be_read_in_full(app_bus: AppBus, line: str) -> None:
     async with open_agent(app_bus) as agent:
         text, headers = line * 3000, {"log": "x" * 15_000, "title": "build"}
@@ -421,6 +423,7 @@ async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
         assert (notice.handle, bool(BotChains(1000).explain_cutoff(notice))) == ("app", True)
 
 
+@pytest.mark.extended
 async def test_chain_without_reply_to_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)
@@ -437,6 +440,7 @@ async def test_chain_without_reply_to_is_cut_off(app_bus: AppBus) -> None:
         assert own == [(2, False), (4, False), (1000, True), (1, False)]
 
 
+@pytest.mark.extended
 async def test_chain_that_branches_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)

@@ -201,6 +201,7 @@ async def test_keys_outlast_a_node_that_has_lost_their_user(tmp_path: Path) -> N
             await call(browser, "session")
 
 
+@pytest.mark.extended
 async def test_reset_clears_silenced_rooms(site: Site, tmp_path: Path) -> None:
     account = account_of("bob", site.bus.url, tmp_path)
     assert account.profile
@@ -347,6 +348,7 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
     assert state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}"
 
 
+@pytest.mark.extended
 async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     reader, room = await site.join("reader"), await site.ada.create_room("logs")
     sent = [await room.send("a" * 600_000) for _ in range(5)]
@@ -367,6 +369,7 @@ async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: py
 
 
 @pytest.mark.parametrize("place", ["headers", "closing"])
+@pytest.mark.extended
 async def test_many_short_header_values_count_as_memory(site: Site, place: str) -> None:
     reader, room = await site.join(place), await site.ada.create_room(place)
     members = {"headers": {f"{number:x}": "ab" for number in range(1400)}, "closing": [{}] * 5000}

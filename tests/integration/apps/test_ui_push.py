@@ -62,6 +62,7 @@ def test_public_addresses() -> None:
     assert all(map(is_public, ("8.8.8.8", "2606:4700::1", "64:ff9b::808:808")))
 
 
+@pytest.mark.extended
 async def test_silenced_rooms_are_named_after_a_theft(site: Site, tmp_path: Path) -> None:
     assert site.account.profile
     silenced = "Silenced, even for urgent alerts: ops. Only mentions and urgent alerts: chat."

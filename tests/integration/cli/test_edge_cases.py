@@ -16,6 +16,7 @@ from unibus.cli.output import format_table
 
 
 @pytest.mark.parametrize("command", ["audit", "tail"])
+@pytest.mark.extended
 def test_follower_exits_when_pipe_closes(ada: CliUser, room: str, command: str) -> None:
     ada.run_ok("send", room, "the first")
     before = ada.run_json("audit")[-1]["number"] - 1

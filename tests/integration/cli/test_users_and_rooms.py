@@ -52,6 +52,7 @@ def test_member_cannot_manage_users(add_user: UserFactory, outsider: CliUser) ->
 
 
 @pytest.mark.parametrize("handle", ["Eve", "еve", "../ada", "ada\u202e"])
+@pytest.mark.extended
 def test_rejects_invalid_handle(ada: CliUser, outsider: CliUser, handle: str) -> None:
     outsider.run_ok("identity", "new")
     output = ada.run_error("user", "add", "--", handle, card(outsider))
@@ -65,6 +66,7 @@ def test_rejects_duplicate_handle_or_identity(ada: CliUser, add_user: UserFactor
     assert ada.run_error("user", "add", "grace-again", card(grace))
 
 
+@pytest.mark.extended
 def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     good = card(outsider)

@@ -99,6 +99,7 @@ def test_command_of_a_job_does_not_answer(script: CliUser, room: unibus.sync.Roo
     assert room.wait_for_decision(question.id).status == "refused"
 
 
+@pytest.mark.extended
 def test_answer_to_a_missing_question_gets_a_warning(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     question = room.send_question("Which region?", [handle], choices=())
     room.history(1)[0].delete()

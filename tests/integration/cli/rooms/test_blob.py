@@ -41,6 +41,7 @@ def test_put_list_get_and_remove(ada: CliUser, bob: CliUser, room: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["é" * 127, "報" * 85, "🚪" * 63])
+@pytest.mark.extended
 def test_get_with_longest_name(ada: CliUser, room: str, name: str) -> None:
     ada.run_ok("blob", "put", room, "-", "--name", name, stdin=b"x")
     ada.run_ok("blob", "get", room, name)
@@ -70,6 +71,7 @@ def test_rejects_invalid_name(ada: CliUser, room: str) -> None:
         assert "a blob name must be" in ada.run_error("blob", "put", room, "-", f"--name={name}", stdin=b"x")
 
 
+@pytest.mark.extended
 def test_ambiguous_name_requires_id(ada: CliUser, room: str) -> None:
     for _ in range(2):
         ada.run_ok("blob", "put", room, "-", "--name", "twice", stdin=b"x")

@@ -31,6 +31,7 @@ def test_round_trip(ada: CliUser, room: str) -> None:
     assert message["sender"] == next(row["user"] for row in ada.run_json("user", "list") if row["handle"] == "ada")
 
 
+@pytest.mark.extended
 def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
     texts = ["-5.2", "-", "--- noon ---", "-happy-", "-40 °C\nhere"]
     for text in texts:
@@ -97,6 +98,7 @@ def test_empty_input(ada: CliUser, room: str) -> None:
     assert ada.run_json("send", room) == [{"room": room, "sent": 0, "position": None, "id": None}]
 
 
+@pytest.mark.extended
 def test_stdin_from_regular_file(ada: CliUser, room: str) -> None:
     path = ada.write("lines.txt", "one\ntwo\n")
     with path.open("rb") as file:
@@ -233,6 +235,7 @@ def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
         assert process.wait(COMMAND_TIMEOUT) == 1
 
 
+@pytest.mark.extended
 def test_full_disk_is_one_line_error(ada: CliUser) -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
@@ -285,6 +288,7 @@ def test_an_unusable_option_is_named_and_the_rest_sent(ada: CliUser, room: str) 
     assert all(note in result.err for note in notes)
 
 
+@pytest.mark.extended
 def test_title_alone(ada: CliUser, room: str) -> None:
     result = ada.finish(ada.start("send", room, "--title", "from a pipe"))
     assert (result.out, 'add "" as TEXT' in result.err) == ("nothing to send\n", True)

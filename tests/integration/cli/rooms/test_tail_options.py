@@ -28,6 +28,7 @@ def test_starting_points(ada: CliUser, room: str) -> None:
     assert read_texts(ada, room, "--since", "2200-01-31") == []
 
 
+@pytest.mark.extended
 def test_several_rooms_outlive_one_that_fails(ada: CliUser, room: str) -> None:
     forged = f"{room}  ada"
     ada.run_ok("room", "create", forged)

@@ -77,6 +77,7 @@ def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path
     assert user.run_error("profile", "use", "work").startswith("there is no profile named work")
 
 
+@pytest.mark.extended
 def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     admin.run_ok("user", "add", "bob", unibus.profiles.new_identity(admin.home / "bob.nk").card())
     assert whoami(admin, "--identity", "bob.nk") == "bob"
@@ -86,6 +87,7 @@ def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     assert (whoami(admin, "--profile", "bob"), whoami(admin)) == ("bob", "root")
 
 
+@pytest.mark.extended
 def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None:
     user = CliUser(tmp_path)
     url = user.run_json("join", invite(admin, "max").text, "--profile", "work")[0]["url"]
@@ -94,6 +96,7 @@ def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None
     assert [(profile["name"], profile["url"]) for profile in user.run_json("profile", "list")] == [("work", new_url)]
 
 
+@pytest.mark.extended
 def test_moved_home_and_identity(admin: CliUser, tmp_path: Path) -> None:
     old = CliUser(tmp_path / "old")
     old.run_ok("join", invite(admin, "kim").text)  # saves the CA too

@@ -1,5 +1,6 @@
 """This version reads and extends what every release wrote."""
 
+import asyncio
 import shutil
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import pytest
 import unibus.sync
 from tests.frozen import scenario, services
 from tests.frozen.archives import FROZEN, hash_vectors, read_releases, unpack
-from tests.support.cli import CliUser
+from tests.support.restore import restore_backdated
 
 VERSIONS = sorted({path.parent.name for path in FROZEN.glob("*/vectors.txt")} | set(read_releases()))
 # A patch release has the formats of its minor release, so CI leaves its data to `make test-slow`.
@@ -59,7 +60,6 @@ def test_kv_directory(version: str, tmp_path: Path) -> None:
 def test_backup(version: str, tmp_path: Path) -> None:
     unpack(FROZEN / version / "kv.tar.xz", tmp_path)
     shutil.rmtree(tmp_path / "data")
-    restore = CliUser(tmp_path).run("restore", "home/bus.backup", "--data-dir=data")
-    assert restore.status == 0, restore
+    asyncio.run(restore_backdated(tmp_path / "home" / "bus.backup", tmp_path / "data"))
     with scenario.run_node(tmp_path) as home:
         scenario.check_and_extend(home)

@@ -1,14 +1,15 @@
-"""Runs the real `unibus` and daemon programs with an isolated home directory and environment."""
+"""Runs the real `unibus` program with an isolated home directory and environment."""
 
 import json
 import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Self
+from typing import Any
 
 from click import NoSuchOption
 
@@ -48,6 +49,7 @@ class CliUser:
         home.mkdir(exist_ok=True)
         self.home, self.program = home, program
         self.environment = {"HOME": str(home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "TZ": "UTC"}
+        self.environment["SSL_CERT_FILE"] = os.devnull  # loading the system's certificates slows every command
         if url:
             self.environment["UNIBUS_URL"] = url
 
@@ -63,16 +65,30 @@ class CliUser:
         return path
 
     def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        """Start a command with piped standard streams."""
-        return subprocess.Popen(
+        """Start a command with piped standard streams. It is forked if possible: see `forkserver`."""
+        return self._start(forkserver.ForkedCommand if self._can_fork else subprocess.Popen, arguments, stdout)
+
+    def spawn(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
+        """Start a command like `start`, but in a new interpreter, to test its startup, its exit or its memory."""
+        return self._start(subprocess.Popen, arguments, stdout)
+
+    def _start(
+        self, popen: Callable[..., subprocess.Popen[bytes]], arguments: Sequence[str | bytes], stdout: int
+    ) -> subprocess.Popen[bytes]:
+        return popen(
             [self.program, *arguments],
             cwd=self.home,
             env=self.environment,
             stdin=subprocess.PIPE,
             stdout=stdout,
             stderr=subprocess.PIPE,
-            preexec_fn=os.setpgrp,  # noqa: PLW1509 - one thread; a signal must reach this command only
+            process_group=0,  # a signal must reach this command only
         )
+
+    @property
+    def _can_fork(self) -> bool:
+        # Python's variables take effect only in a fresh interpreter.
+        return self.program == UNIBUS and not any(name.startswith("PYTHON") for name in self.environment)
 
     def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
         """Wait for a started command to exit."""
@@ -85,8 +101,7 @@ class CliUser:
 
     def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
         """Run a command to completion."""
-        # Python's variables take effect only in a fresh interpreter.
-        if self.program != UNIBUS or any(name.startswith("PYTHON") for name in self.environment):
+        if not self._can_fork:
             return self.finish(self.start(*arguments), stdin)
         with TemporaryDirectory() as directory:
             streams = [Path(directory, name) for name in ("in", "out", "err")]
@@ -129,50 +144,6 @@ def _build_result(status: int, out: bytes, err: bytes) -> CommandResult:
 def interrupt(process: subprocess.Popen[bytes]) -> None:
     """Send Ctrl-C."""
     process.send_signal(signal.SIGINT)
-
-
-class CliDaemon:
-    """A daemon as a user starts it, in `home`, for tests without an event loop. Others use `run_bus`.
-
-    `banner` contains the lines it printed at startup. As a context manager, it must stop cleanly on exit.
-    """
-
-    def __init__(self, home: Path, *flags: str) -> None:
-        self.data_dir = home / "local_files"
-        self._stdout, write_end = forkserver.pipe()
-        self.process = forkserver.launch(
-            "unibus-membershipd",
-            ["--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0", *flags],
-            home,
-            {"HOME": str(home), "PATH": "/usr/bin:/bin"},
-            (forkserver.DEVNULL, write_end, forkserver.DEVNULL),
-        )
-        self.banner: list[str] = []
-        for line in os.fdopen(self._stdout.fileno(), closefd=False):
-            self.banner.append(line.rstrip("\n"))
-            if " init " in line:
-                break
-        else:
-            self.stop()
-            raise AssertionError("the daemon did not start")
-        (address,) = (line.split()[1] for line in self.banner if line.startswith("  http"))
-        self.url = f"http://{address}"
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        assert self.stop() == 0
-
-    @property
-    def pid(self) -> int:
-        assert self.process.pid is not None
-        return self.process.pid
-
-    def stop(self) -> int:
-        """Send SIGTERM and return the exit status."""
-        self.process.terminate()
-        return forkserver.wait(self.process, COMMAND_TIMEOUT)
 
 
 def no_such_option(name: str, *suggestions: str) -> str:

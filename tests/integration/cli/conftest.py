@@ -3,30 +3,33 @@
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from tests.support.builders import identity
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import RunningBus, run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.users import add_moved_user, create_test_bus
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, new_identity, save_identity, state_path
 from unibus.crypto.identity import IdentityKeys
 
 UserFactory = Callable[[str], CliUser]
-ROOM_COUNT = 70
+RoomFactory = Callable[[], str]
+_room_numbers = count()
 
 
 @pytest.fixture(scope="session")
-def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
+def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningBus]:
     """The shared daemon."""
-    with CliDaemon(tmp_path_factory.mktemp("daemon")) as daemon:
+    with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         yield daemon
 
 
 @pytest.fixture(scope="session")
-def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
+def ada(daemon: RunningBus, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
     """The bus's first admin, on her second device."""
     ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)
     asyncio.run(create_test_bus(daemon.url, (daemon.data_dir / "bootstrap-token").read_text().strip()))
@@ -35,13 +38,13 @@ def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
 
 
 @pytest.fixture
-def outsider(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> CliUser:  # noqa: ARG001 - the bus must be initialized first
+def outsider(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> CliUser:  # noqa: ARG001 - the bus must be initialized first
     """A user who knows the daemon's URL but has no identity."""
     return CliUser(tmp_path / "outsider", daemon.url)
 
 
 @pytest.fixture
-def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
+def add_user(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> UserFactory:
     """A factory that adds a user with the given handle to the bus, and moves them to a second device."""
 
     def create(handle: str) -> CliUser:
@@ -58,21 +61,19 @@ def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
     return create
 
 
-@pytest.fixture(scope="session")
-def rooms(daemon: CliDaemon, ada: CliUser) -> list[str]:
-    """Names of rooms owned by ada, created in bulk because each CLI invocation is slow."""
-    names = [f"room-{number}" for number in range(ROOM_COUNT)]
+@pytest.fixture
+def add_room(daemon: RunningBus, ada: CliUser) -> RoomFactory:
+    """A factory of rooms that ada owns. It returns their names."""
 
-    async def create() -> None:
+    async def create() -> str:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
-            for name in names:
-                await client.create_room(name)
+            room = await client.create_room(f"room-{next(_room_numbers)}")
+        return room.name
 
-    asyncio.run(create())
-    return names
+    return lambda: asyncio.run(create())
 
 
 @pytest.fixture
-def room(rooms: list[str]) -> str:
+def room(add_room: RoomFactory) -> str:
     """A room owned by ada that no other test uses."""
-    return rooms.pop()
+    return add_room()

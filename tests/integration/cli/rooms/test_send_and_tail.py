@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliDaemon, CliUser, interrupt, no_such_option
+from tests.support.bus import RunningBus
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt, no_such_option
 from tests.support.internals import context_of, directory_of, state_of
 from unibus import connect
 from unibus.client._config.identity_file import load_identity, state_path
@@ -30,6 +31,7 @@ def test_round_trip(ada: CliUser, room: str) -> None:
     assert message["sender"] == next(row["user"] for row in ada.run_json("user", "list") if row["handle"] == "ada")
 
 
+@pytest.mark.extended
 def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
     texts = ["-5.2", "-", "--- noon ---", "-happy-", "-40 °C\nhere"]
     for text in texts:
@@ -96,6 +98,7 @@ def test_empty_input(ada: CliUser, room: str) -> None:
     assert ada.run_json("send", room) == [{"room": room, "sent": 0, "position": None, "id": None}]
 
 
+@pytest.mark.extended
 def test_stdin_from_regular_file(ada: CliUser, room: str) -> None:
     path = ada.write("lines.txt", "one\ntwo\n")
     with path.open("rb") as file:
@@ -152,7 +155,7 @@ def test_no_follow_stops_at_last_message(ada: CliUser, room: str) -> None:
     assert output == "signals are not stored, so --no-follow does not apply: see unibus tail --help"
 
 
-def test_date_line_when_day_changes(ada: CliUser, daemon: CliDaemon, room: str) -> None:
+def test_date_line_when_day_changes(ada: CliUser, daemon: RunningBus, room: str) -> None:
     async def send_as_of(*times: datetime) -> None:
         async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
             target = await client.room(room)
@@ -197,7 +200,7 @@ def test_binary_round_trip(ada: CliUser, room: str) -> None:
 @pytest.mark.system
 def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "a sign that it reads")
-    process = ada.start("tail", room, "--since", "start")
+    process = ada.spawn("tail", room, "--since", "start")
     assert process.stdout is not None
     assert process.stdout.readline()
     interrupt(process)
@@ -207,7 +210,7 @@ def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
 
 @pytest.mark.system
 def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
-    process = ada.start("send", room)
+    process = ada.spawn("send", room)
     assert process.stdin is not None
     process.stdin.write(b"a line\n")
     process.stdin.flush()
@@ -221,7 +224,7 @@ def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
 @pytest.mark.system
 def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"".join(b"line %d\n" % number for number in range(5000)))
-    process = ada.start("tail", room, "--since", "start")
+    process = ada.spawn("tail", room, "--since", "start")
     assert process.stdout is not None
     assert process.stdout.readline().endswith(b"line 0\n")
     process.stdout.close()
@@ -232,10 +235,11 @@ def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
         assert process.wait(COMMAND_TIMEOUT) == 1
 
 
+@pytest.mark.extended
 def test_full_disk_is_one_line_error(ada: CliUser) -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
-        result = ada.finish(ada.start("user", "list", stdout=full))
+        result = ada.finish(ada.spawn("user", "list", stdout=full))
     finally:
         os.close(full)
     assert (result.status, result.err) == (74, "unibus: no space left on device\n")
@@ -284,6 +288,7 @@ def test_an_unusable_option_is_named_and_the_rest_sent(ada: CliUser, room: str) 
     assert all(note in result.err for note in notes)
 
 
+@pytest.mark.extended
 def test_title_alone(ada: CliUser, room: str) -> None:
     result = ada.finish(ada.start("send", room, "--title", "from a pipe"))
     assert (result.out, 'add "" as TEXT' in result.err) == ("nothing to send\n", True)

@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 import unibus
 from tests.support.advice import follow
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.bus import run_bus_sync
+from tests.support.cli import CliUser
 from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
 from unibus.crypto.invites import DecodedToken, read_token
@@ -29,7 +30,7 @@ def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Itera
     chain, key = authority.server()
     admin = CliUser(tmp_path_factory.mktemp("admin"))
     admin.write("ca.pem", authority.ca.read_bytes() + key.read_bytes())
-    with CliDaemon(admin.home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
+    with run_bus_sync(admin.home, f"--tls-cert={chain}", f"--tls-key={key}") as daemon:
         admin.run_ok("init", "root", "--url", daemon.url.replace("http:", "https:"), "--ca", "ca.pem")
         yield admin
 
@@ -76,6 +77,7 @@ def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path
     assert user.run_error("profile", "use", "work").startswith("there is no profile named work")
 
 
+@pytest.mark.extended
 def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     admin.run_ok("user", "add", "bob", unibus.profiles.new_identity(admin.home / "bob.nk").card())
     assert whoami(admin, "--identity", "bob.nk") == "bob"
@@ -85,6 +87,7 @@ def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     assert (whoami(admin, "--profile", "bob"), whoami(admin)) == ("bob", "root")
 
 
+@pytest.mark.extended
 def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None:
     user = CliUser(tmp_path)
     url = user.run_json("join", invite(admin, "max").text, "--profile", "work")[0]["url"]
@@ -93,6 +96,7 @@ def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None
     assert [(profile["name"], profile["url"]) for profile in user.run_json("profile", "list")] == [("work", new_url)]
 
 
+@pytest.mark.extended
 def test_moved_home_and_identity(admin: CliUser, tmp_path: Path) -> None:
     old = CliUser(tmp_path / "old")
     old.run_ok("join", invite(admin, "kim").text)  # saves the CA too

@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -65,17 +64,8 @@ class CliUser:
         return path
 
     def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        """Start a command with piped standard streams. It is forked if possible: see `forkserver`."""
-        return self._start(forkserver.ForkedCommand if self._can_fork else subprocess.Popen, arguments, stdout)
-
-    def spawn(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        """Start a command like `start`, but in a new interpreter, to test its startup, its exit or its memory."""
-        return self._start(subprocess.Popen, arguments, stdout)
-
-    def _start(
-        self, popen: Callable[..., subprocess.Popen[bytes]], arguments: Sequence[str | bytes], stdout: int
-    ) -> subprocess.Popen[bytes]:
-        return popen(
+        """Start a command with piped standard streams."""
+        return subprocess.Popen(
             [self.program, *arguments],
             cwd=self.home,
             env=self.environment,
@@ -84,11 +74,6 @@ class CliUser:
             stderr=subprocess.PIPE,
             process_group=0,  # a signal must reach this command only
         )
-
-    @property
-    def _can_fork(self) -> bool:
-        # Python's variables take effect only in a fresh interpreter.
-        return self.program == UNIBUS and not any(name.startswith("PYTHON") for name in self.environment)
 
     def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
         """Wait for a started command to exit."""
@@ -101,7 +86,8 @@ class CliUser:
 
     def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
         """Run a command to completion."""
-        if not self._can_fork:
+        # Python's variables take effect only in a fresh interpreter.
+        if self.program != UNIBUS or any(name.startswith("PYTHON") for name in self.environment):
             return self.finish(self.start(*arguments), stdin)
         with TemporaryDirectory() as directory:
             streams = [Path(directory, name) for name in ("in", "out", "err")]

@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, CommandResult
-from tests.support.forkserver import ForkedCommand
 
 Process = subprocess.Popen[bytes]
 LINK = ("device", "link", "--created-by-me")
@@ -59,7 +58,9 @@ def on_terminal(user: CliUser, *arguments: str) -> Iterator[Terminal]:
     """Start a command with all standard streams on a pseudo-terminal."""
     controller, terminal = pty.openpty()
     streams: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
-    with ForkedCommand([UNIBUS, *arguments], cwd=user.home, env=user.environment, **streams) as process:
+    # In a new session, a hidden prompt cannot open the terminal that runs the tests.
+    command = [str(UNIBUS), *arguments]
+    with subprocess.Popen(command, cwd=user.home, env=user.environment, start_new_session=True, **streams) as process:
         os.close(terminal)
         try:
             yield Terminal(process, controller)

@@ -1,21 +1,19 @@
 """Start the CLI and the daemon quickly by forking a process that has already imported them.
 
 Interpreter startup and imports dominate the run time of most commands. Run the installed programs instead if a test
-covers startup or exit, measures memory, or inspects inherited state.
+covers startup, inspects inherited state, signals a command, or interacts with one while it runs.
 """
 
 import asyncio
 import multiprocessing
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
-from typing import Any
 
 from unibus.cli import start
 
@@ -39,7 +37,6 @@ def launch(
     The first call blocks until the fork server has finished its imports.
     """
     process = _CONTEXT.Process(target=_run_child, args=(program, arguments, home, dict(environment), streams))
-    process.daemon = True  # or pytest would wait at exit for a command that a failed test has left running
     process.start()
     for stream in streams:
         if isinstance(stream, Connection):
@@ -68,33 +65,6 @@ def wait(process: ForkServerProcess, timeout: float) -> int:
 def pipe() -> tuple[Connection, Connection]:
     """Return the read and write ends of a new pipe."""
     return _CONTEXT.Pipe(duplex=False)
-
-
-class ForkedCommand(subprocess.Popen[bytes]):
-    """A `Popen` that forks `unibus` instead of executing it. It needs `cwd`, `env` and all three standard streams."""
-
-    def _execute_child(self, *parameters: Any) -> None:
-        """Replace the private method in which `Popen` starts the child. Its parameters are the same since 3.3."""
-        command = parameters[0]
-        home, environment = parameters[5:7]
-        descriptors = parameters[10:16]
-        stdin, _, _, stdout, _, stderr = descriptors
-        streams = [Connection(os.dup(descriptor)) for descriptor in (stdin, stdout, stderr)]
-        self._process = launch("unibus", [os.fsdecode(word) for word in command[1:]], home, environment, streams)
-        assert self._process.pid is not None
-        self.pid = self._process.pid
-        self._close_pipe_fds(*descriptors)  # type: ignore[attr-defined]
-
-    def poll(self) -> int | None:
-        self.returncode = self._process.exitcode
-        return self.returncode
-
-    def wait(self, timeout: float | None = None) -> int:
-        self._process.join(timeout)
-        status = self.poll()
-        if status is None:
-            raise subprocess.TimeoutExpired(self.args, timeout or 0)
-        return status
 
 
 class ForkedProcess:
@@ -155,8 +125,6 @@ def _run_child(
             os.dup2(stream.fileno(), fd)
             stream.close()
     sys.stdin, sys.stdout, sys.stderr = (os.fdopen(fd, mode) for fd, mode in enumerate("rww"))
-    if os.isatty(0):
-        os.setsid()  # so that a hidden prompt cannot open the terminal that runs the tests
     os.chdir(home)
     os.environ.clear()
     os.environ.update(environment)

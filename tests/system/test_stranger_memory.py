@@ -89,7 +89,7 @@ def run_target(program: str, bus: AppBus, ca: LocalCA) -> Iterator[Target]:
 
             yield Target(daemon.pid, url, "/openapi.json", lists_users)
         return
-    process = bus.app.spawn("--json", program, "--port=0", *(tls if program == "gateway" else ["--no-browser"]))
+    process = bus.app.start("--json", program, "--port=0", *(tls if program == "gateway" else ["--no-browser"]))
     try:
         assert process.stdout is not None
         url = URL(json.loads(process.stdout.readline())["url"])

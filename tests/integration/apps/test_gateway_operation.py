@@ -153,7 +153,7 @@ async def test_sighup_reloads_the_certificate(app_bus: AppBus, tmp_path: Path, t
     old, new = LocalCA(tmp_path, "old"), LocalCA(tmp_path, "new")
     chain, key = old.server()
     token = app_bus.add_token(f"renewal-{tls}", "--read=ops")
-    process = app_bus.app.spawn("--json", "gateway", "--port=0", *[f"--tls-cert={chain}", f"--tls-key={key}"] * tls)
+    process = app_bus.app.start("--json", "gateway", "--port=0", *[f"--tls-cert={chain}", f"--tls-key={key}"] * tls)
     try:
         assert process.stdout is not None
         url = URL(json.loads(process.stdout.readline())["url"])

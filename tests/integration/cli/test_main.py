@@ -214,7 +214,7 @@ def test_killed_demo_leaves_no_processes(cli_user: CliUser, tmp_path: Path) -> N
     tmp = tmp_path / "tmp"
     tmp.mkdir()
     cli_user.environment["TMPDIR"] = str(tmp)
-    process = cli_user.spawn("--json", "demo")
+    process = cli_user.start("--json", "demo")
     assert process.stdout is not None
     assert process.stdout.readline()
     process.kill()

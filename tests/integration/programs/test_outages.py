@@ -125,7 +125,7 @@ async def test_mcp_exits_if_it_finds_its_user_revoked_after_an_outage(
     user = cli_user(bus, handle, tmp_path)
     bus.room.client.admin.revoke_user(handle)
     bus.stop()
-    with user.spawn("mcp", "--room", room.name) as process:
+    with user.start("mcp", "--room", room.name) as process:
         try:
             assert process.stdin is not None
             process.stdin.write(b'{"jsonrpc": "2.0", "id": 1, "method": "ping"}\n')

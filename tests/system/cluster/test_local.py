@@ -21,7 +21,7 @@ WAIT = 50.0
 @contextmanager
 def run_local_cluster(person: CliUser, base: Path, port: int) -> Iterator[tuple[subprocess.Popen[bytes], list[str]]]:
     """Start the command and yield it with its startup output."""
-    process = person.spawn("cluster", "local", "--dir", str(base), "--base-port", str(port))
+    process = person.start("cluster", "local", "--dir", str(base), "--base-port", str(port))
     lines: list[str] = []
     try:
         assert process.stdout is not None
@@ -68,7 +68,7 @@ def test_start_stop_and_resume(tmp_path: Path, port: int) -> None:
 def test_port_conflict_stops_all_nodes(tmp_path: Path, port: int) -> None:
     with socket.create_server(("127.0.0.1", port + 10)):
         person = CliUser(tmp_path / "home")
-        process = person.spawn("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))
+        process = person.start("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))
         with suppress(subprocess.TimeoutExpired):  # a node binds its HTTP port only after the cluster has formed
             process.wait(WAIT)
         result = person.finish(process)

@@ -81,7 +81,7 @@ class Story:
     async def running(self, *options: str) -> AsyncIterator[str]:
         """Yield the local link. The end is a power cut."""
         flags = ("--public-url", self.origin, "--public-port", str(self.port), "--push-service", self.service.url)
-        process = self.ada.spawn("--json", "ui", "--no-browser", "--on-bus-host", *flags, *options)
+        process = self.ada.start("--json", "ui", "--no-browser", "--on-bus-host", *flags, *options)
         assert process.stdout is not None
         try:
             link = json.loads(await asyncio.to_thread(process.stdout.readline))["url"]

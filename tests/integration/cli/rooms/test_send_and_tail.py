@@ -200,7 +200,7 @@ def test_binary_round_trip(ada: CliUser, room: str) -> None:
 @pytest.mark.system
 def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "a sign that it reads")
-    process = ada.spawn("tail", room, "--since", "start")
+    process = ada.start("tail", room, "--since", "start")
     assert process.stdout is not None
     assert process.stdout.readline()
     interrupt(process)
@@ -210,7 +210,7 @@ def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
 
 @pytest.mark.system
 def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
-    process = ada.spawn("send", room)
+    process = ada.start("send", room)
     assert process.stdin is not None
     process.stdin.write(b"a line\n")
     process.stdin.flush()
@@ -224,7 +224,7 @@ def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
 @pytest.mark.system
 def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"".join(b"line %d\n" % number for number in range(5000)))
-    process = ada.spawn("tail", room, "--since", "start")
+    process = ada.start("tail", room, "--since", "start")
     assert process.stdout is not None
     assert process.stdout.readline().endswith(b"line 0\n")
     process.stdout.close()
@@ -239,7 +239,7 @@ def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
 def test_full_disk_is_one_line_error(ada: CliUser) -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
-        result = ada.finish(ada.spawn("user", "list", stdout=full))
+        result = ada.finish(ada.start("user", "list", stdout=full))
     finally:
         os.close(full)
     assert (result.status, result.err) == (74, "unibus: no space left on device\n")

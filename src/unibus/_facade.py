@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     )
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import is_local, parse_urls
-    from unibus.client.client import connect_early, reuse_logs, shareable_url
+    from unibus.client.client import connect_early, reuse_logs, shareable_url, watch_logs
     from unibus.client.messages import StartPosition
     from unibus.client.room import check_deletable, ignore_requests, is_deleted
     from unibus.client.setup.bootstrap import create_bus
@@ -35,7 +35,7 @@ else:
         {
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "is_local parse_urls",
-            "unibus.client.client": "connect_early reuse_logs shareable_url",
+            "unibus.client.client": "connect_early reuse_logs shareable_url watch_logs",
             "unibus.client.messages": "StartPosition",
             "unibus.client.room": "check_deletable ignore_requests is_deleted",
             "unibus.client.setup.bootstrap": "create_bus",

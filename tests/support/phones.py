@@ -29,6 +29,7 @@ class ReminderClock:
         self.minutes = 0
         self._start = int(time.time())
         monkeypatch.setattr("unibus.apps.ui.notifications.outlet.time", self)
+        monkeypatch.setattr("unibus.apps.ui.changes.MAX_INTERVAL", 0.5)  # as after a sleep, the timers are late
 
     def time(self) -> float:
         return self._start + self.minutes * 60

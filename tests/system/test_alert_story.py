@@ -76,7 +76,7 @@ async def test_an_alert_is_acknowledged_grows_and_resolves(
         async with AsyncExitStack() as stack:
             sessions.clear()
             yield [await stack.enter_async_context(serve_phones(Account(item), service.url)) for item in profiles]
-            await wait_until(lambda: all(session.feeds[ops.id].items.complete for session in sessions))
+            await wait_until(lambda: all(session.feeds[ops.id].state.complete for session in sessions))
             await ops.send("end of step", headers={"title": "marker"})
             await receive("ada in ops")
             await (await ops.history(1))[0].delete()
@@ -86,7 +86,7 @@ async def test_an_alert_is_acknowledged_grows_and_resolves(
         return sessions[-1]
 
     def count_waiting() -> list[int]:
-        return [len(session.feeds[ops.id].items.waiting()) for session in sessions]
+        return [len(session.feeds[ops.id].summarize().waiting) for session in sessions]
 
     async def receive(title: str) -> set[tuple[str, bool]]:
         """Check each phone's next push, and return their tags and whether they are silent."""

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import ssl
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -383,3 +383,18 @@ def reuse_logs(client: Client, seconds: float) -> None:
 def connect_early(client: Client, room: str) -> None:
     """Log in to NATS while a room is being opened. The client may then send only one message, which it already has."""
     client._context.connect_early(room)  # noqa: SLF001 - as above
+
+
+@contextlib.contextmanager
+def watch_logs(client: Client, on_change: Callable[[], None]) -> Iterator[None]:
+    """Call `on_change` whenever the directory or a room's log grows, also with a record that is no `Event`."""
+
+    def observe(*_: object) -> None:
+        on_change()
+
+    observers = client._context.replica.observers  # noqa: SLF001 - same module
+    observers.add(observe)
+    try:
+        yield
+    finally:
+        observers.discard(observe)

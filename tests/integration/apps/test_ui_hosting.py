@@ -25,9 +25,9 @@ from unibus._facade import new_identity, read_token, redeem_token
 from unibus.admin import new_recovery_code
 from unibus.apps.ui import hosting, spool
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.feed import HOSTED_RECENT_BYTES, RETRY_INTERVAL
 from unibus.apps.ui.phones.pairing import MAX_HOSTED_BROWSERS, HostedPairings, hosted_profile, hosted_profiles
 from unibus.apps.ui.public import ATTEMPT_BURST, COOKIE, POLL_INTERVAL
+from unibus.apps.ui.rooms.feed import HOSTED_RECENT_BYTES, RETRY_INTERVAL
 from unibus.apps.ui.routes import routes
 from unibus.errors import ForbiddenError
 from unibus.model.headers import TextWithMembers
@@ -362,7 +362,7 @@ async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: py
     assert len(await call(reader, f"{path}/newer?after=0.0")) == 2
     assert (await call(reader, f"{path}/search?query=a"))["next"] == positions[3]
     assert await call(reader, f"{path}/search?query=z") == {"messages": [], "searched": 5, "next": None}
-    monkeypatch.setattr("unibus.apps.ui.feed.MAX_SENDS", 0)
+    monkeypatch.setattr("unibus.apps.ui.rooms.feed.MAX_SENDS", 0)
     assert (await fetch(reader, "POST", f"{path}/messages", json={"id": "m"}))[0] == 503
 
 

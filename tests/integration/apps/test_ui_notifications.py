@@ -4,8 +4,9 @@ import asyncio
 import secrets
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partialmethod
@@ -23,13 +24,15 @@ from tests.support.phones import ReminderClock
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.questions import DISGUISED, REVEALED, raw_question
 from tests.support.ui import account_of, call, session_for, wait_phase
-from unibus import Alert, Client, Position, Room
+from unibus import Alert, Client, Message, Position, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.menu import install_menu_entry
 from unibus.apps.ui.notifications.outlet import Outlet
+from unibus.apps.ui.rooms.state import RoomState
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session import Session
+from unibus.apps.ui.views.state import ReadyView
 from unibus.client._attention import alerts, loading
 from unibus.client._attention.items import stored_at
 from unibus.client._sending.outbox import Outbox
@@ -61,7 +64,7 @@ async def node(tmp_path: Path) -> AsyncIterator[RunningBus]:
 
 @pytest.fixture
 async def team(node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
-    for name in ("session.MIN_UPDATE_INTERVAL", "session.RETRY_INTERVAL", "feed.RETRY_INTERVAL"):
+    for name in ("changes.MIN_INTERVAL", "session.RETRY_INTERVAL", "rooms.feed.RETRY_INTERVAL"):
         monkeypatch.setattr(f"unibus.apps.ui.{name}", 0.05)
     handle = f"u{secrets.token_hex(4)}"
     async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
@@ -97,7 +100,7 @@ def take(outlet: Outlet) -> list[tuple[str, str]]:
 async def test_questions_notify_while_they_are_open(team: Team) -> None:
     async def caught_up() -> None:
         [last] = await team.bob.history(1)
-        await wait_until(lambda: feed.last >= last.position and feed.unread.complete)
+        await wait_until(lambda: feed.last >= last.position and feed.state.complete)
 
     async with run_session(team) as session:
         feed, phone = session.feeds[team.bob.id], Outlet(session, "phone", merge_interval=0)
@@ -129,9 +132,9 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
         await caught_up()
         await wait_until(lambda: feed.view().important == 1)
         assert take(Outlet(session, "phone"))[0] == ("bob in ops", "Open?")
-        feed.items.state.questions.clear()
+        feed.state.items.questions.clear()
         position = Position(unclosed.sequence, unclosed.offset)
-        assert await feed.items.load(position, {position}) == []
+        assert await feed.cards.find(feed.state, position, {position}) == []
 
 
 async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +177,7 @@ async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.M
 
 async def settle(session: Session, room: Room) -> None:
     feed, [last] = session.feeds[room.id], await room.history(1)
-    await wait_until(lambda: feed.last >= last.position and feed.unread.complete and feed.items.complete)
+    await wait_until(lambda: feed.last >= last.position and feed.state.complete)
 
 
 async def test_a_series_notifies_only_of_news(team: Team) -> None:
@@ -232,7 +235,7 @@ async def launch_and_take(team: Team) -> list[str]:
     bodies = list[str]()
 
     def is_done() -> bool:
-        is_complete = feed.unread.complete
+        is_complete = feed.state.complete
         bodies.extend(notice.body for notice in session.local_outlet.take())
         return is_complete and session.local_outlet.peek() is None
 
@@ -252,7 +255,7 @@ async def slow_team(team: Team, monkeypatch: pytest.MonkeyPatch) -> Team:
     """The interface has run once, at the level "mentions", and from now on takes a while to load its open items."""
     async with run_session(team) as session:
         session.preferences.notification_levels[team.bob.id] = "mentions"
-        await wait_until(lambda: session.feeds[team.bob.id].items.complete)
+        await wait_until(lambda: session.feeds[team.bob.id].state.complete)
     restore = loading.restore
 
     async def restore_slowly(room: Room, saved: str) -> Any:
@@ -283,7 +286,7 @@ async def test_a_recurrence_notifies_after_a_restart(slow_team: Team, monkeypatc
     async with run_session(slow_team) as session:
         await settle(session, slow_team.bob)
         feed = session.feeds[slow_team.bob.id]
-        feed.unread.mark_read(feed.last)
+        session.preferences.mark_read(feed.room.id, feed.last)
     await slow_team.bob.send(FAILURE)
     [last] = await slow_team.bob.history(1)
     monkeypatch.setattr(alerts, "RECURRENCE", stored_at(last) - stored_at(first))  # as if 20 hours had passed
@@ -299,7 +302,8 @@ async def test_alerts_notify_although_the_open_items_cannot_be_loaded(
 
     monkeypatch.setattr(loading, "look_back", fail)
     await team.bob.send(FAILURE)
-    assert await launch_and_take(team) == ["failed"]
+    async with run_session(team) as session:
+        assert (await session.local_outlet.next()).notice.body == "failed"
 
 
 async def test_a_storm_does_not_displace_the_notice_of_its_cause(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -334,8 +338,8 @@ async def test_needs_attention_keeps_rooms_apart_and_says_what_is_missing(
         owners = {message["room"]: page["states"][message["item"]]["handle"] for message in page["messages"]}
         assert owners == {team.ada.id: "bob", other.id: None}
 
-        await other.set_retention(max_age=3600, max_bytes=None)
         monkeypatch.setattr("unibus.client._attention.items.stored_at", lambda item: stored_at(item) - timedelta(1))
+        await other.set_retention(max_age=3600, max_bytes=None)
         page = await wait_for_page(lambda page: len(page["messages"]) == 1)
         assert page["gaps"] == ["other: retention removed 1 open alert from ada"]
 
@@ -379,7 +383,7 @@ async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
         session.preferences.notification_levels[team.bob.id] = "none"
         assert titles_at(300) == []
         session.preferences.notification_levels[team.bob.id] = "mentions"
-        session.feeds[team.bob.id].unread.mark_read(Position(receipts[0].sequence, 0), only=True)
+        session.preferences.mark_read(team.bob.id, Position(receipts[0].sequence, 0), only=True)
         assert titles_at(300) == ["Still open: bob in ops"]
         await team.ada.send("ack", reply_to=receipts[1])
         await settle(session, team.bob)
@@ -407,12 +411,12 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
         await send(session, team.bob, "sorry")
         assert take(phone) == take(session.local_outlet) == [("bob in ops", "sorry")]
 
-        feed.unread.watched_until = float("inf")
+        feed.watched_until = float("inf")
         await send(session, team.bob, "seen", priority="5")
         assert take(phone) == []
         session.preferences.read[team.bob.id] = feed.last
         await send(session, team.bob, f"@{team.handle} unseen")
-        feed.unread.watched_until = 0
+        feed.watched_until = 0
         assert take(phone) == [("bob in ops", f"@{team.handle} unseen")]
         assert len(phone.withdrawn()) == 2
 
@@ -432,13 +436,13 @@ async def test_a_member_cannot_bury_an_alert(team: Team, monkeypatch: pytest.Mon
         await asyncio.gather(*(team.bob.send("backdated", headers=URGENT) for _ in range(150)))
     for _launch in range(2):
         async with run_session(team) as session:
-            await wait_until(lambda: session.feeds[team.bob.id].unread.complete)
+            await wait_until(lambda: session.feeds[team.bob.id].state.complete)
             assert (due := session.local_outlet.peek())
             assert due.notice.body == "fire"
 
     async with run_session(team) as session:
         phone, feed = Outlet(session, "phone", merge_interval=0), session.feeds[team.bob.id]
-        feed.unread.mark_read(feed.last)
+        session.preferences.mark_read(feed.room.id, feed.last)
         assert take(phone) == []
         await send(session, team.bob, "disk full", priority="5")
         alert = feed.last
@@ -452,15 +456,15 @@ async def test_a_member_cannot_bury_an_alert(team: Team, monkeypatch: pytest.Mon
         await send(session, team.bob, *["noise"] * 150, priority="5")
         assert "ada: flood" in take(phone)[0][1]
 
-        feed.unread.mark_read(opened, only=True)
-        assert (feed.view().important, feed.unread.read < alert) == (99, True)
+        session.preferences.mark_read(feed.room.id, opened, only=True)
+        assert (feed.view().important, session.preferences.read[feed.room.id] < alert) == (99, True)
         await send(session, team.bob, "noise", priority="5")
         assert "ada" not in take(phone)[0][1]
 
 
 async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     await team.bob.send("old history", headers=URGENT)
-    monkeypatch.setattr("unibus.apps.ui.notifications.unread.MAX_HISTORY_AGE", timedelta(0))
+    monkeypatch.setattr("unibus.apps.ui.rooms.state.MAX_HISTORY_AGE", timedelta(0))
     async with run_session(team) as session:
         session.preferences.notification_levels[team.bob.id] = "mentions"
         phone = Outlet(session, "phone")
@@ -473,13 +477,13 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
     await team.bob.send("buried", headers=URGENT)
     await asyncio.gather(*(team.bob.send("routine") for _ in range(700)))
 
-    monkeypatch.setattr("unibus.apps.ui.feed.RETRY_INTERVAL", 3600)  # it stops before the scan gets there
-    async with run_session(team) as session:
-        await send(session, team.bob, "live", priority="5")
-        assert take(session.local_outlet) == [("Urgent: bob in ops", "live")]
-        assert session.local_outlet.peek() is None
+    with monkeypatch.context() as patch:
+        patch.setattr(loading, "restore", lambda *_: asyncio.Event().wait())  # it stops before it has caught up
+        async with run_session(team) as session:
+            await send(session, team.bob, "live", priority="5")
+            assert take(session.local_outlet) == [("Urgent: bob in ops", "live")]
+            assert session.local_outlet.peek() is None
 
-    monkeypatch.setattr("unibus.apps.ui.feed.RETRY_INTERVAL", 0.05)
     session = Session(team.account)
     unsaved = Outlet(session, "a phone whose cursors were never saved")
     async with run_session(team, session=session):
@@ -489,6 +493,71 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
         assert [body for _, body in take(unsaved)] == ["first", "buried", "live"]
     assert team.account.profile
     assert "buried" not in await asyncio.to_thread(Path(f"{team.account.profile.state_path}.ui").read_text)
+
+
+async def test_a_restart_reads_only_what_it_needs(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    def count(state: RoomState, message: Message) -> None:
+        if state.complete:
+            applied.append(message.text)
+        add(state, message)
+
+    await team.bob.send(f"@{team.handle} look")
+    await team.ada.send("ack", reply_to=await team.bob.send("over", headers=URGENT))
+    await asyncio.gather(*(team.bob.send_nowait("routine") for _ in range(1000)))
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+    await asyncio.gather(*(team.bob.send_nowait("while it was down") for _ in range(150)))
+    applied: list[str] = []
+    add = RoomState.add
+    monkeypatch.setattr(RoomState, "add", count)
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert applied == [f"@{team.handle} look", *["routine"] * 100, *["while it was down"] * 150]
+        assert [title for title, _ in take(session.local_outlet)] == ["bob in ops", "99+ messages in ops"]
+
+
+async def test_an_idle_session_is_not_woken(team: Team) -> None:
+    async with run_session(team) as session:
+        await send(session, team.bob, "unread")
+        await settle(session, team.bob)
+        feed = session.feeds[team.bob.id]
+        summary = feed.summarize()
+        count = None
+        async with asyncio.timeout(10):  # ten probes in a row without a change, once the start is over
+            while count != session.changes.count:
+                count = session.changes.count
+                await asyncio.sleep(0.5)
+        assert feed.summarize() is summary
+
+
+async def test_deadlines_and_records_wake_the_session(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def wait_for_room(condition: Callable[[Any, Any], bool]) -> None:
+        async with aclosing(session.states()) as states:
+            async for state in states:
+                if isinstance(state, ReadyView) and condition(state, state.rooms[0]):
+                    return
+
+    async def deliver() -> str:
+        due = await phone.next()
+        phone.acknowledge(due)
+        return due.notice.title
+
+    monkeypatch.setattr("unibus.apps.ui.changes.MAX_INTERVAL", 3600)
+    monkeypatch.setattr("unibus.apps.ui.notifications.reminders.DELAYS", (0.5,))
+    async with run_session(team) as session, asyncio.timeout(60):
+        phone = Outlet(session, "phone", merge_interval=0.5)
+        for title in ("bob in ops", "2 messages in ops"):
+            await team.bob.send("chat")
+            assert await deliver() == title
+        session.feeds[team.bob.id].watched_until = time.monotonic() + 0.5
+        await team.bob.send("fire", headers=URGENT)
+        assert [await deliver(), await deliver()] == ["Urgent: bob in ops", "Still open: bob in ops"]
+
+        await team.bob.send_question("Soon over?", [team.handle], timeout=3)
+        await wait_for_room(lambda state, _: state.waiting == 2)
+        await wait_for_room(lambda state, _: state.waiting == 1)
+        head = team.ada.change_count
+        await asyncio.gather(wait_for_room(lambda _, room: room.head > head), team.ada.rotate())
 
 
 async def test_outage_and_revocation_notify(team: Team, node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:

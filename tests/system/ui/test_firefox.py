@@ -65,7 +65,8 @@ async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
             await see(firefox, ".message:not(.pending)", "hello @bob from Firefox")
             assert (await room.history(1))[0].text == "hello @bob from Firefox"
 
-            monkeypatch.setattr("unibus.apps.ui.notifications.unread.Unread.is_watched", False)  # nobody is there
+            nobody_is_there = property(lambda _: 0.0, lambda *_: None)
+            monkeypatch.setattr("unibus.apps.ui.rooms.feed.RoomFeed.watched_until", nobody_is_there, raising=False)
             await room.send("disk full", headers={"priority": "5"})
             await see(firefox, ".timeline .message", "disk full")
             await firefox.wait_for("window.notified.includes('disk full')")

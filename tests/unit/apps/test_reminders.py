@@ -1,6 +1,6 @@
 """The schedule of reminders."""
 
-from unibus.apps.ui.notifications.reminders import is_reminder_due
+from unibus.apps.ui.notifications.reminders import next_reminder
 
 EPOCH = 1_800_000_000
 
@@ -9,7 +9,7 @@ def reminders(*starts: int, stopped: range = range(0)) -> list[int]:
     """Return the minutes of the reminders in three days."""
     sent, times = [-EPOCH], [EPOCH + start * 60 for start in starts]
     for minute in range(3 * 24 * 60):
-        if minute not in stopped and is_reminder_due(times, EPOCH + sent[-1] * 60, EPOCH + minute * 60):
+        if minute not in stopped and next_reminder(times, EPOCH + sent[-1] * 60) <= EPOCH + minute * 60:
             sent.append(minute)
     return sent[1:]
 

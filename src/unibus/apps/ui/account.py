@@ -7,6 +7,7 @@ from unibus import Profile
 from unibus._facade import DecodedToken
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import Revocation
+from unibus.apps.ui.changes import Changes
 from unibus.apps.ui.views.state import LinkingView
 from unibus.errors import ConstraintError, NotFoundError, UnibusError
 from unibus.profiles import init_profile, join_profile, link_profile, recover_profile, resolve_profile
@@ -18,12 +19,14 @@ class Account:
     """A profile, or the name and settings with which to create one.
 
     Attributes:
+        changes: Shared with the session, because pages show the account too.
         rejected: The bus does not accept the profile's identity.
         linking: The progress of linking this machine to an existing user.
     """
 
     def __init__(self, profile: Profile | None, name: str | None = None, **settings: Any) -> None:
         self.profile = profile
+        self.changes = Changes()
         self.rejected = False
         self.linking: LinkingView | None = None
         self._name = name
@@ -64,11 +67,13 @@ class Account:
     async def _link(self, token: DecodedToken, options: dict[str, Any]) -> None:
         def show_digits(digits: str) -> None:
             self.linking = LinkingView(digits=digits)
+            self.changes.notify()
 
         try:
             self._use((await link_profile(token, show_digits, **options)).profile)
         except UnibusError as error:
             self.linking = LinkingView(error=error.message)
+        self.changes.notify()
 
     async def cancel_linking(self) -> None:
         """Stop waiting for the other device's approval."""
@@ -95,6 +100,7 @@ class Account:
         """Connect again after a rejection."""
         self.rejected = False
         self._enrolled.set()
+        self.changes.notify()
 
     def _use(self, profile: Profile) -> None:
         self.profile, self.rejected, self.linking = profile, False, None

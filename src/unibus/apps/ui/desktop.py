@@ -14,7 +14,8 @@ from jeepney.wrappers import unwrap_msg
 
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT
 from unibus._util.tasks import wait_first
-from unibus.apps.ui.notifications.notice import MAX_COUNT, Notice
+from unibus.apps.ui.notifications.notice import Notice
+from unibus.apps.ui.rooms.unread import MAX_COUNT
 from unibus.apps.ui.session import Session
 
 # In seconds.

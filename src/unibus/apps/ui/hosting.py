@@ -21,7 +21,6 @@ from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import DirectorySnapshot, Invite
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.feed import RETRY_INTERVAL
 from unibus.apps.ui.phones.pairing import Browser, HostedPairings, hosted_directory, hosted_profile, hosted_profiles
 from unibus.apps.ui.phones.webpush import PushSender
 from unibus.apps.ui.public import (
@@ -34,6 +33,7 @@ from unibus.apps.ui.public import (
     route_of,
     with_cookie,
 )
+from unibus.apps.ui.rooms.feed import RETRY_INTERVAL
 from unibus.apps.ui.routes.table import BROWSER, SPOOL
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
@@ -111,6 +111,7 @@ class HostedAccess(PublicAccess):
         if preferences.last_reset != last_reset:
             preferences.last_reset = last_reset
             preferences.notification_levels.clear()
+            self.session.changes.notify()
         return super()._follow_pairings()
 
     async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -15,6 +15,7 @@ START = Position(0, 0)
 Theme = Literal["system", "light", "dark"]
 NotificationLevel = Literal["all", "mentions", "none"]
 LOCAL_OUTLET = "local"
+MAX_REMEMBERED = 100  # opened messages, and typed ones, of one room
 _SILENCED = {"none": "Silenced, even for urgent alerts", "mentions": "Only mentions and urgent alerts"}
 _FORMAT = FileFormat("preferences file", "settings, read marks and the list of compared fingerprints start empty")
 _log = logging.getLogger(__name__)
@@ -31,6 +32,7 @@ class Preferences(BaseModel):
         remind_from: By room and message id, when an open urgent alert was first seen, or None once it was opened.
         typed: By room and message id, the positions of this user's latest messages, to recognize replies to them.
         open_items: By room, the result of `OpenItems.save`.
+        unread: By room, a `SavedUnread` as JSON.
         invite_rooms: By open invite, the rooms to which its user will be added.
         last_reset: The id of the last `unibus ui hosted reset` that has cleared the notification levels.
     """
@@ -46,14 +48,46 @@ class Preferences(BaseModel):
     remind_from: dict[str, dict[str, float | None]] = {}
     typed: dict[str, dict[str, Position]] = {}
     open_items: dict[str, str] = {}
+    unread: dict[str, str] = {}
     invite_rooms: dict[str, list[str]] = {}
     verified: set[str] = set()
     last_reset: str = ""
 
+    def level(self, room: str) -> NotificationLevel:
+        """Return what the user wants to be notified of in a room. `mentions` includes urgent alerts."""
+        return self.notification_levels.get(room, "all")
+
+    def read_position(self, room: str) -> Position:
+        """Return the position up to which the user has read a room, in any browser."""
+        return self.read.get(room, START)
+
     def has_read(self, message: Message) -> bool:
         """Return whether the user has read a message, in any browser."""
         room = message.room_id
-        return message.position <= self.read.get(room, START) or message.position in self.opened.get(room, ())
+        return message.position <= self.read_position(room) or message.position in self.opened.get(room, ())
+
+    def mark_read(self, room: str, position: Position, *, only: bool = False) -> None:
+        """Record that the user has read up to a message, or `only` that one."""
+        if not only:
+            self.read[room] = max(self.read_position(room), position)
+        opened = self.opened.pop(room, set()) | {position}
+        later = sorted(item for item in opened if item > self.read_position(room))
+        if later:
+            self.opened[room] = set(later[-MAX_REMEMBERED:])
+
+    def remember_typed(self, message: Message) -> None:
+        """Record one of the user's own messages."""
+        typed = self.typed.setdefault(message.room_id, {})
+        typed[message.id] = message.position
+        if len(typed) > MAX_REMEMBERED:
+            del typed[min(typed, key=typed.__getitem__)]
+
+    def rewind(self, room: str, end: Position) -> None:
+        """Forget what came after `end`. After a restore of the server, new messages may get those positions."""
+        if opened := self.opened.get(room):
+            opened -= {position for position in opened if position > end}
+        for positions in (self.read, self.notify_after, *self.notified.values()):
+            positions |= {key: min(value, end) for key, value in positions.items() if key.startswith(room)}
 
     def describe_silenced(self, labels: Mapping[str, str] | None) -> str:
         """Say which rooms do not notify of every message, or return "" if all do.

@@ -34,7 +34,7 @@ ATTEMPT_RATE, ATTEMPT_BURST = 0.1, 10  # per second: codes by address, subscript
 COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow
 COOKIE_RENEWAL = 30 * 86400  # other responses omit the cookie, so that one that goes astray does not give it away
 LAST_USE_PRECISION = 60
-POLL_INTERVAL = 0.2
+POLL_INTERVAL = 1.0  # ends an unpaired browser's idle requests; new requests, pushes and changes check the file too
 _ALLOWED = {
     "GET": """
         events users devices/revoked rooms/{room} rooms/{room}/changes rooms/{room}/topic
@@ -109,8 +109,8 @@ class PublicAccess:
     async def run(self) -> None:
         """Until cancelled, push to the paired browsers and disconnect all others."""
         reported = ""
-        async with aclosing(self._delivery):
-            while True:
+        async with aclosing(self._delivery), aclosing(self.session.changes.follow(POLL_INTERVAL)) as changes:
+            async for _ in changes:
                 paired: Mapping[str, Browser] = {}
                 try:
                     paired = self._follow_pairings()
@@ -118,7 +118,6 @@ class PublicAccess:
                     if error.message != reported:
                         _log.warning("no phone is served: %s", reported := error.message)
                 self.disconnect(keep=paired)
-                await asyncio.sleep(POLL_INTERVAL)
 
     def _follow_pairings(self) -> Mapping[str, Browser]:
         """Apply changes to the pairing file, and return its browsers."""

@@ -206,6 +206,7 @@ async def _report_verification_errors(request: web.Request, handler: Handler) ->
     except VerificationError as error:
         if SESSION in request:
             request[SESSION].warnings.report(error)
+            request[SESSION].changes.notify()
         raise
 
 

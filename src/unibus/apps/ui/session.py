@@ -11,15 +11,15 @@ from pathlib import Path
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import shareable_url
+from unibus._facade import shareable_url, watch_logs
 from unibus._util.tasks import cancel_tasks
 from unibus._util.version import full_version
 from unibus.apps.ui.account import Account
-from unibus.apps.ui.feed import HOSTED_RECENT_BYTES, RECENT_BYTES, RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.notifications.notice import Notice, describe_device, describe_invitation, describe_outage
 from unibus.apps.ui.notifications.outlet import Outlet
 from unibus.apps.ui.preferences import LOCAL_OUTLET, Preferences
 from unibus.apps.ui.problems import fetch_problems
+from unibus.apps.ui.rooms.feed import HOSTED_RECENT_BYTES, RECENT_BYTES, RETRY_INTERVAL, RoomFeed
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.items import is_taken
@@ -27,8 +27,6 @@ from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, S
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.
-MIN_UPDATE_INTERVAL = 0.15
-MAX_UPDATE_INTERVAL = 1.0  # some changes, such as a key rotation, have no event
 PROBE_TIMEOUT = 4.0
 REQUEST_TIMEOUT = 15.0
 MAX_SILENT_OUTAGE = 180.0
@@ -40,6 +38,7 @@ class Session:
     """One launch of the interface, for one user. A hosted user's has the session of the `host` that runs the process.
 
     Attributes:
+        changes: Tells pages and outlets when to look again. Whoever changes something that they show must notify it.
         feeds: By room id. A room that the user has left stays, so that the page can say so.
         error: Why the last attempt to connect, or the last probe, failed.
         node_names: The last name reported at each URL, to label nodes that are down.
@@ -50,6 +49,7 @@ class Session:
 
     def __init__(self, account: Account, host: "Session | None" = None) -> None:
         self.account = account
+        self.changes = account.changes
         self.hosted = host is not None
         self._host = host
         self.preferences = Preferences()
@@ -67,7 +67,8 @@ class Session:
         self._version = full_version()
         self._was_enrolled = False
         self._transfers: dict[str, float] = {}
-        self._watchers: set[asyncio.Event] = set()
+        self._status: object = None
+        self._state: tuple[int, StateView] | None = None  # with the count of changes that it includes
 
     @property
     def client(self) -> Client:
@@ -92,7 +93,7 @@ class Session:
             if self.hosted:  # the rejection is not signed, so `Host` decides what it means
                 self.error = UnknownUserError()
             self.account.rejected = True
-            self.notify()
+            self.changes.notify()
 
     async def _repeat(self, operation: Callable[[], Awaitable[None]]) -> None:
         while True:
@@ -103,8 +104,16 @@ class Session:
             except UnibusError as error:
                 self.error = error
                 self.warnings.report(error)
-            self.notify()
+            self._publish_status()
             await asyncio.sleep(RETRY_INTERVAL)
+
+    def _publish_status(self) -> None:
+        """Signal a change only if a probe has found one. Another process with this profile can confirm a device."""
+        devices = self._client.devices.unconfirmed if self._client else ()
+        status = self.error and self.error.message, dict(self.warnings.active), devices
+        if status != self._status:
+            self._status = status
+            self.changes.notify()
 
     async def _run_client(self, profile: Profile) -> None:
         path = Path(f"{profile.state_path}.ui")
@@ -113,12 +122,13 @@ class Session:
             rooms = await client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
             self._client, self.error = client, None
             self.follow(*rooms)
-            operations = self._follow_events, self._probe, self._add_invited, self._watch_nodes
+            operations = self._follow_events, self._probe, self._follow_invites, self._watch_nodes
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
             tasks.append(asyncio.create_task(self._save_preferences(path)))
             try:
                 # Unlike gather, this does not cancel the tasks itself: a second cancellation would abort the last save.
-                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+                with watch_logs(client, self.changes.notify):
+                    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
                 await asyncio.gather(*done)
             finally:
                 await cancel_tasks(*tasks)
@@ -128,15 +138,22 @@ class Session:
         saved = self.preferences.model_copy(deep=True)
         # One thread keeps the writes in order, and leaving the block waits for the last one.
         with ThreadPoolExecutor(1, "preferences") as writer:
-            while True:
-                try:
-                    await asyncio.sleep(RETRY_INTERVAL)
-                finally:
-                    for feed in self.feeds.values():
-                        feed.save_items()
-                    if self.preferences != saved:
-                        saved = self.preferences.model_copy(deep=True)
-                        writer.submit(saved.save, path)
+
+            def save() -> None:
+                nonlocal saved
+                for feed in self.feeds.values():
+                    feed.save()
+                if self.preferences != saved:
+                    saved = self.preferences.model_copy(deep=True)
+                    writer.submit(saved.save, path)
+
+            try:
+                async with aclosing(self.changes.follow()) as changes:
+                    async for _ in changes:
+                        await asyncio.sleep(RETRY_INTERVAL)
+                        save()
+            finally:
+                save()
 
     async def _follow_events(self) -> None:
         skip = self.warnings.skip_newer_room
@@ -152,12 +169,12 @@ class Session:
                         self.follow(await self.client.room(event.room_id))
                 elif event.kind == "deleted":
                     self.feeds[event.room_id].on_deleted(event)
-                self.notify()
+                self.changes.notify()
 
     async def refresh_invitations(self) -> None:
         """Fetch the unanswered invitations."""
         self.invitations = await self.client.invitations()
-        self.notify()
+        self.changes.notify()
 
     async def _probe(self) -> None:
         """Detect an outage, which readers wait out silently. The request is not cut short, so that it can fail over."""
@@ -168,6 +185,7 @@ class Session:
             await asyncio.wait([request], timeout=PROBE_TIMEOUT)
             if not request.done():
                 self.error = UnreachableError("the bus is not responding")
+                self._publish_status()
             await request
             problem = self.client.connection_error  # messages take another port than requests
             self.error = UnreachableError(problem) if problem else None
@@ -193,12 +211,20 @@ class Session:
                 polls = [*polls[1:], {notice.id: notice for notice in await fetch_problems(self.client)}]
             lasting = self._node_problems.keys() | set(polls[0]).intersection(*polls)
             self._node_problems = {key: notice for poll in polls for key, notice in poll.items() if key in lasting}
+            self.changes.notify()
             await asyncio.sleep(HEALTH_INTERVAL)
         self._node_problems = {}
+        await asyncio.sleep(HEALTH_INTERVAL)  # the user may become an admin
+
+    async def _follow_invites(self) -> None:
+        async with aclosing(self.changes.follow()) as changes:
+            async for _ in changes:
+                await self._add_invited()
 
     async def _add_invited(self) -> None:
         """Add those who have joined to the rooms that were chosen for their invites. `_probe` updates the directory."""
-        directory, pending = self.client.admin.directory, self.preferences.invite_rooms
+        directory = self.client.admin.directory
+        pending = self.preferences.invite_rooms
         for invite in [directory.invites[key] for key in pending if key in directory.invites]:
             rooms = pending[invite.id]
             while invite.state == "used" and rooms:
@@ -213,6 +239,7 @@ class Session:
                 rooms.pop(0)
             if not rooms or invite.state == "withdrawn":
                 del pending[invite.id]
+                self.changes.notify()
 
     async def _check_rollback(self) -> None:
         """Start again with the server's current rooms once a rollback is accepted."""
@@ -230,13 +257,13 @@ class Session:
         for room in rooms:
             if room.id not in self.feeds:
                 self.feeds[room.id] = RoomFeed(
-                    self.client, room, self.preferences, self.warnings, self.notify, max_bytes
+                    self.client, room, self.preferences, self.warnings, self.changes, max_bytes
                 )
         names = Counter(feed.room.name for feed in self.feeds.values())
         for feed in self.feeds.values():
             if names[feed.room.name] > 1:  # an admin can add this user to a second room with the same name
-                feed.unread.label = f"{feed.room.name} ({feed.room.id[:8]})"
-        self.notify()
+                feed.label = f"{feed.room.name} ({feed.room.id[:8]})"
+        self.changes.notify()
 
     @contextmanager
     def track_transfer(self, name: str) -> Iterator[Callable[[int, int], None]]:
@@ -244,22 +271,17 @@ class Session:
 
         def update(done: int, total: int) -> None:
             self._transfers[name] = round(done / max(total, 1), 2)
-            self.notify()
+            self.changes.notify()
 
         try:
             yield update
         finally:
             self._transfers.pop(name, None)
-            self.notify()
-
-    def notify(self) -> None:
-        """Signal that the state may have changed."""
-        for watcher in self._watchers:
-            watcher.set()
+            self.changes.notify()
 
     def describe_silenced(self) -> str:
         """Say which rooms do not notify of every message, or return "" if all do."""
-        labels = {room: feed.unread.label for room, feed in self.feeds.items() if feed.room.role}
+        labels = {room: feed.label for room, feed in self.feeds.items() if feed.room.role}
         return self.preferences.describe_silenced(labels if self._client else None)
 
     def problems(self) -> list[Notice]:
@@ -274,38 +296,38 @@ class Session:
     def _outage(self) -> Notice | None:
         if self.account.rejected and not self.hosted:
             return describe_outage("This device was revoked" if self._was_enrolled else "You do not have access")
-        rooms = [feed.unread.label for feed in self.feeds.values() if feed.error and feed.unread.level != "none"]
+        rooms = [feed.label for feed in self.feeds.values() if feed.error and not self._is_silent(feed)]
         if not self.error and not rooms:
             self._failing_since = None
             return None
         self._failing_since = self._failing_since or time.monotonic()
-        if time.monotonic() - self._failing_since < MAX_SILENT_OUTAGE:
+        remaining = self._failing_since + MAX_SILENT_OUTAGE - time.monotonic()
+        if remaining > 0:
+            self.changes.notify_in(remaining)
             return None
         return describe_outage("Not connected to the bus" if self.error else f"Cannot read {rooms[0]}")
+
+    def _is_silent(self, feed: RoomFeed) -> bool:
+        return self.preferences.level(feed.room.id) == "none"
 
     async def states(self) -> AsyncGenerator[StateView, None]:
         """Yield the state whenever it changes. A slow page skips states, so nothing queues up."""
         previous = None
-        async with aclosing(self.changes()) as changes:
+        async with aclosing(self.changes.follow()) as changes:
             async for _ in changes:
-                if (state := self._view()) != previous:
+                state = self._shared_view()
+                if state is not previous:
                     previous = state
                     yield state
 
-    async def changes(self) -> AsyncGenerator[None, None]:
-        """Yield at once, and then whenever something may have changed."""
-        changed = asyncio.Event()
-        self._watchers.add(changed)
-        try:
-            while True:
-                changed.clear()
-                yield
-                await asyncio.sleep(MIN_UPDATE_INTERVAL)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(MAX_UPDATE_INTERVAL):
-                        await changed.wait()
-        finally:
-            self._watchers.discard(changed)
+    def _shared_view(self) -> StateView:
+        """Build the view once after each change, for all pages. It is the same object until it differs."""
+        count, state = self._state or (None, None)
+        if state is None or count != self.changes.count:
+            current = self._view()
+            state = state if state is not None and state == current else current
+            self._state = self.changes.count, state
+        return state
 
     def _view(self) -> StateView:
         outage, due = self._outage(), self.local_outlet.peek()
@@ -328,7 +350,7 @@ class Session:
         directory, user = self._client.admin.directory, self._client.user
         url = shareable_url(self._client)
         problems = [{"title": notice.title, "body": notice.body} for notice in self.problems()]
-        waiting = sum(not is_taken(item) for feed in self.feeds.values() for item in feed.items.waiting())
+        waiting = sum(not is_taken(item) for feed in self.feeds.values() for item in feed.summarize().waiting)
         return ReadyView(
             **dict(state),
             bus=self._client.id,

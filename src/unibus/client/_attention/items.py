@@ -169,6 +169,21 @@ class OpenItems:
         recorded = [text for text, at in self._gaps.items() if now - at < LOOK_BACK]
         return recorded + describe_removed(handles, "retention")
 
+    def next_change(self, now: datetime, max_age: int | None) -> datetime | None:
+        """Return when time alone will next change `waiting`, `gaps` or a question's status, or None if it never will.
+
+        Args:
+            now: The current time, with a time zone.
+            max_age: That of `Room.retention`.
+        """
+        times = [state.question.deadline for state in self.questions.values() if not state.closed]
+        times += [at + LOOK_BACK for at in self._gaps.values()]
+        if max_age:
+            states: list[AlertState | QuestionState] = [*self.alerts.values(), *self.questions.values()]
+            expiries = [stored_at(state.message) + timedelta(seconds=max_age) for state in states]
+            times += [*expiries, *(expiry + LOOK_BACK for expiry in expiries)]
+        return min((at for at in times if at > now), default=None)
+
     def save(self, now: datetime) -> str:
         """Return a text from which `Room.open_items` continues. It has positions and ids, but no content.
 

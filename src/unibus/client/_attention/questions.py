@@ -23,11 +23,13 @@ class QuestionState:
     Attributes:
         message: The message that asks.
         question: Its content.
+        closing_id: The id of the asker's closing reply, once there is one.
     """
 
     message: Message
     question: Question
     _may_write: Callable[[str], bool] = field(repr=False)
+    closing_id: str | None = None
     _replies: list[Message] = field(default_factory=list, repr=False)  # each device's first answer and first refusal
     _closing: Closing | None = field(default=None, repr=False)
 
@@ -89,6 +91,7 @@ class QuestionState:
             return
         if self._is_from_asker(message) and (closing := closing_of(message)):
             self._closing = closing
+            self.closing_id = message.id
         elif self._is_answer(message):
             self._replies = [reply for reply in self._replies if not reply.deleted]
             earlier = [reply for reply in self._replies if reply.device_id == message.device_id]

@@ -5,8 +5,9 @@ import asyncio
 import pytest
 
 from tests.support.clients import TIMEOUT, BusEndpoint
-from unibus.apps.ui.feed import RoomFeed
+from unibus.apps.ui.changes import Changes
 from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.rooms.feed import RoomFeed
 from unibus.apps.ui.trust import Warnings
 from unibus.errors import NotFoundError
 from unibus.model.numbering import Numbering
@@ -27,7 +28,7 @@ async def test_reply_keeps_its_question(server: Node, endpoint: BusEndpoint) -> 
         assert (first.position, first.id) == (answer.reply_hint, dangerous.id)
         assert answer.reply_to == second.id == harmless.id
 
-        feed = RoomFeed(ada, room, Preferences(), Warnings(), lambda: None)
+        feed = RoomFeed(ada, room, Preferences(), Warnings(), Changes())
         await feed.close()  # it has no recent messages, so only the hint can lead to the quote
         with pytest.raises(NotFoundError):
             await feed.find(harmless.id, first.position)

@@ -2,14 +2,12 @@
 
 import time
 from dataclasses import dataclass, field
-from typing import Literal
 
 from unibus import Device, Message, RoomInvitation
 from unibus._util.alerts import DEFAULT_PRIORITY, URGENT, read_priority
+from unibus.apps.ui.rooms.unread import MAX_COUNT, Kind
 from unibus.apps.ui.views.messages import source_label, summarize
 
-Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved"]
-MAX_COUNT = 100  # shown as "99+"
 MAX_LINES = 4  # about as many as a desktop shows
 _PLURALS: dict[Kind, str] = {
     "urgent": "urgent alerts",

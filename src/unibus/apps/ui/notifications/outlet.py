@@ -6,7 +6,7 @@ that has been deleted, read or silenced meanwhile, and only positions, times and
 
 import time
 from collections import defaultdict, deque
-from collections.abc import AsyncGenerator, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import replace
 from typing import NamedTuple, Protocol
@@ -14,40 +14,30 @@ from typing import NamedTuple, Protocol
 from unibus import Message, Position
 from unibus._util.alerts import URGENT
 from unibus.apps._json_file import hash_secret
-from unibus.apps.ui.notifications.notice import MAX_COUNT, Kind, Notice, choose_lines, describe
-from unibus.apps.ui.notifications.reminders import is_reminder_due
-from unibus.apps.ui.notifications.unread import KINDS, Entry, Unread, series_tag
+from unibus.apps.ui.changes import Changes
+from unibus.apps.ui.notifications.notice import Notice, choose_lines, describe
+from unibus.apps.ui.notifications.reminders import next_reminder
 from unibus.apps.ui.preferences import START, Preferences
+from unibus.apps.ui.rooms.feed import RoomFeed
+from unibus.apps.ui.rooms.unread import KINDS, MAX_COUNT, Entry, Kind, series_tag
 
 MAX_SINGLE = 10  # in `RATE_PERIOD`, for each room and kind
 RATE_PERIOD = 60.0  # seconds
 MAX_SHOWN = 500  # the series and reminders that an outlet remembers
 
 
-class Feed(Protocol):
-    """What an outlet needs from a room's feed."""
-
-    unread: Unread
-
-    @property
-    def last(self) -> Position:
-        """The position of the latest message."""
-
-
 class Source(Protocol):
     """What an outlet needs from the session."""
 
     preferences: Preferences
+    changes: Changes
 
     @property
-    def feeds(self) -> Mapping[str, Feed]:
+    def feeds(self) -> Mapping[str, RoomFeed]:
         """By room id."""
 
     def status_notices(self) -> list[Notice]:
         """Return the notices that are not about messages, for as long as each applies."""
-
-    def changes(self) -> AsyncGenerator[None, None]:
-        """Yield at once, and then whenever something may have changed."""
 
 
 class Due(NamedTuple):
@@ -89,7 +79,7 @@ class Outlet:
 
     async def next(self) -> Due:
         """Wait for the most important notice. After a failed delivery, call this again instead of reusing it."""
-        async with aclosing(self._source.changes()) as changes:
+        async with aclosing(self._source.changes.follow()) as changes:
             while (due := self.peek()) is None:
                 await anext(changes)
         return due
@@ -121,6 +111,7 @@ class Outlet:
         while len(shown) > MAX_SHOWN:
             del shown[min(shown, key=shown.__getitem__)]
         self._delivered.append((due.notice.id, choose_lines([entry.message for entry in due.entries])))
+        self._source.changes.notify()
 
     def withdrawn(self) -> list[str]:
         """Return the ids of recent notices that no longer apply, such as those of read or deleted messages."""
@@ -133,56 +124,70 @@ class Outlet:
         return [notice for notice, lines in self._delivered if not applies(notice, lines)]
 
     def _list_due(self) -> Iterator[Due]:
-        cursors, status = self._cursors, self._source.status_notices()
+        """Yield the notices that are due, most important first. For one that must wait, ask to be woken in time."""
+        self._source.preferences.notified.setdefault(self._name, self._initial)
+        status = self._source.status_notices()
         self._announced &= {notice.id for notice in status}
-        unwatched = (feed.unread for feed in self._source.feeds.values() if not feed.unread.is_watched)
-        rooms = [(unread, unread.wanted(), unread.unattended(time.time())) for unread in unwatched]
+        feeds = [feed for feed in self._source.feeds.values() if self._has_come(feed.watched_until, time.monotonic())]
+        wanted = {feed: feed.summarize().wanted for feed in feeds}
+        reminders = {feed: feed.state.reminder_starts(time.time()) for feed in feeds}
         for kind in KINDS:
-            for unread, wanted, _ in rooms:
-                if kind == "resolved":
-                    yield from self._list_resolved(unread, wanted.get(kind, []))
-                elif entries := wanted.get(kind):
-                    yield from self._list_lane(unread, kind, entries, cursors)
+            for feed in feeds:
+                entries = wanted[feed].get(kind)
+                if entries and kind == "resolved":
+                    yield from self._list_resolved(feed, entries)
+                elif entries:
+                    yield from self._list_lane(feed, kind, entries)
             if kind == "urgent":
                 yield from (Due(notice) for notice in status if notice.id not in self._announced)
-                yield from filter(None, (self._reminder(unread, alerts) for unread, _, alerts in rooms))
+                yield from filter(None, (self._reminder(feed, starts) for feed, starts in reminders.items() if starts))
 
-    def _reminder(self, room: Unread, alerts: dict[Message, float]) -> Due | None:
-        lane, messages, now = f"{room.room.id} reminder", list(alerts), time.time()
-        if not is_reminder_due(alerts.values(), self._shown.get(lane, 0), now):
+    def _has_come(self, deadline: float, now: float) -> bool:
+        if now < deadline:
+            self._source.changes.notify_in(deadline - now)
+        return now >= deadline
+
+    def _reminder(self, feed: RoomFeed, starts: dict[Message, float]) -> Due | None:
+        lane = f"{feed.room.id} reminder"
+        now = time.time()
+        if not self._has_come(next_reminder(starts.values(), self._shown.get(lane, 0)), now):
             return None
+        messages = list(starts)
         series = series_tag(messages[0]) if len(messages) == 1 else None  # then its resolution can replace it
-        notice = describe(room.label, "urgent", messages, series or lane, direct=room.room.is_direct)
+        notice = describe(feed.label, "urgent", messages, series or lane, direct=feed.room.is_direct)
         notice = replace(notice, title=f"Still open: {notice.title.removeprefix('Urgent: ')}", at=now)
-        entries = tuple(Entry(message, None, old=False) for message in messages)
-        return Due(notice, lane, entries, shows=(lane, hash_secret(series)) if series else (lane,))
+        shows = (lane, hash_secret(series)) if series else (lane,)
+        return Due(notice, lane, tuple(map(Entry, messages)), shows)
 
-    def _list_resolved(self, room: Unread, entries: list[Entry]) -> Iterator[Due]:
+    def _list_resolved(self, feed: RoomFeed, entries: list[Entry]) -> Iterator[Due]:
         """Replace the notices that this outlet got. That bounds their number, so they need no cursor or limit."""
         for entry in entries:
             if entry.series and (key := hash_secret(entry.series)) in self._shown:
-                notice = describe(room.label, "resolved", [entry.message], entry.series, direct=room.room.is_direct)
-                yield Due(notice, f"{room.room.id} resolved", (entry,), ends=key)
+                notice = describe(feed.label, "resolved", [entry.message], entry.series, direct=feed.room.is_direct)
+                yield Due(notice, f"{feed.room.id} resolved", (entry,), ends=key)
 
-    def _list_lane(self, room: Unread, kind: Kind, entries: list[Entry], cursors: dict[str, Position]) -> Iterator[Due]:
-        lane, now = f"{room.room.id} {kind}", time.monotonic()
-        cursor = cursors.get(lane, START)
+    def _list_lane(self, feed: RoomFeed, kind: Kind, entries: list[Entry]) -> Iterator[Due]:
+        lane = f"{feed.room.id} {kind}"
+        cursor = self._cursors.get(lane, START)
+        if entries[-1].message.position <= cursor:
+            return
         pending = [entry for entry in entries if entry.message.position > cursor and self._name not in entry.sent]
-        if not pending and room.complete:  # until then, the cursor could pass an older message
-            cursors[lane] = max(cursor, entries[-1].message.position)
+        if not pending and feed.state.complete:  # until then, the cursor could pass an older message
+            self._cursors[lane] = entries[-1].message.position
 
         def due(group: list[Entry], tag: str) -> Due:
             messages = [entry.message for entry in group]
-            notice, alert = describe(room.label, kind, messages, tag, direct=room.room.is_direct), messages[0].alert
+            notice = describe(feed.label, kind, messages, tag, direct=feed.room.is_direct)
+            alert = messages[0].alert
             opens = tag == group[0].series and alert and (alert.status or alert.priority == URGENT)
             return Due(notice, lane, tuple(group), shows=(hash_secret(tag),) if opens else ())
 
+        now = time.monotonic()
         allowed = MAX_SINGLE - sum(now - at < RATE_PERIOD for at in self._single_at[lane])
         single = [entry for entry in pending if kind == "urgent" or entry.series][:allowed]
         for entry in single:
             yield due([entry], entry.series or f"{lane} {entry.message.id}")
-        if len(pending) > len(single) and now >= self._next_merge_at.get(lane, 0):
+        if len(pending) > len(single) and self._has_come(self._next_merge_at.get(lane, 0), now):
             # It replaces the previous merged notice, so it counts that one's messages too.
-            yield due(
-                [item for item in entries if item not in single and item.sent.get(self._name, lane) == lane], lane
-            )
+            merged = [entry for entry in entries if entry not in single and entry.sent.get(self._name, lane) == lane]
+            yield due(merged, lane)

@@ -57,6 +57,7 @@ class PushDelivery:
         self._pairings = pairings
         self._sender = sender
         self._running: dict[tuple[str, Subscription], asyncio.Task[None]] = {}
+        self._problems: list[tuple[str, str, str]] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def aclose(self) -> None:
@@ -75,11 +76,12 @@ class PushDelivery:
             for name in list(outlets):
                 if name.startswith(_OUTLET_PREFIX) and name.removeprefix(_OUTLET_PREFIX) not in browsers:
                     del outlets[name]
-        self._session.phone_problems = [
-            describe_phone(_OUTLET_PREFIX + item.id, item.name, item.problem)
-            for item in browsers.values()
-            if item.problem
-        ]
+        problems = [(item.id, item.name, item.problem) for item in browsers.values() if item.problem]
+        if problems != self._problems:
+            self._problems = problems
+            notices = [describe_phone(_OUTLET_PREFIX + key, name, problem) for key, name, problem in problems]
+            self._session.phone_problems = notices
+            self._session.changes.notify()
 
     async def confirm(self, subscription: Subscription) -> None:
         """Prove that a new subscription works, to the user too. Raises like `PushSender.send`."""

@@ -81,7 +81,8 @@ class _Items(Params):
 
 @routes.get("/api/rooms/{room}/items")
 async def _get_item_states(call: Call, params: _Items) -> StateViews:
-    items = await call.feed.items.load(params.start, {Position.parse(text) for text in params.positions.split(",")})
+    positions = {Position.parse(text) for text in params.positions.split(",")}
+    items = await call.feed.cards.find(call.feed.state, params.start, positions)
     if not call.room.role:  # a former member cannot see how an item went on
         items = [item for item in items if (item.closed if isinstance(item, QuestionState) else not item.is_open)]
     return state_views(items)
@@ -90,11 +91,11 @@ async def _get_item_states(call: Call, params: _Items) -> StateViews:
 @routes.get("/api/attention")
 async def _list_waiting(call: Call) -> AttentionView:
     feeds = [feed for feed in call.session.feeds.values() if feed.room.role and not feed.room.archived]
-    items = [item for feed in feeds for item in feed.items.waiting()]
+    items = [item for feed in feeds for item in feed.summarize().waiting]
     gaps = [f"{len(items) - MAX_LISTED:,} more are not listed"] if len(items) > MAX_LISTED else []
     for feed in feeds:
-        gaps += (f"{feed.unread.label}: {reason}" for reason in filter(None, [feed.error, *feed.items.gaps()]))
-    starts = filter(None, (feed.items.state.searched_since for feed in feeds))
+        gaps += (f"{feed.label}: {reason}" for reason in filter(None, [feed.error, *feed.summarize().gaps]))
+    starts = filter(None, (feed.state.items.searched_since for feed in feeds))
     since = max((start.timestamp() for start in starts), default=None)
     listed = choose_listed(items, MAX_LISTED)
     states, messages = state_views(listed), [item.message for item in listed]
@@ -156,7 +157,7 @@ class _Read(_Position):
 @routes.post("/api/rooms/{room}/read")
 async def _mark_read(call: Call, params: _Read) -> None:
     if not params.only or params.position <= call.feed.last:
-        call.feed.unread.mark_read(min(params.position, call.feed.last), only=params.only)
+        call.session.preferences.mark_read(call.room.id, min(params.position, call.feed.last), only=params.only)
 
 
 class _Reference(Params):

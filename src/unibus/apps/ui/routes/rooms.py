@@ -60,7 +60,7 @@ async def _visit(call: Call, params: _Visit) -> None:
     if params.watching is None:
         call.session.preferences.last_room = call.room.id
     else:
-        call.feed.unread.watched_until = time.monotonic() + WATCH_SECONDS if params.watching else 0
+        call.feed.watched_until = time.monotonic() + WATCH_SECONDS if params.watching else 0
 
 
 @routes.get("/api/rooms/{room}/changes")

@@ -124,7 +124,7 @@ class _Level(Params):
 
 @routes.post("/api/rooms/{room}/notifications/set_level")
 async def _set_level(call: Call, params: _Level) -> None:
-    if call.feed.unread.level not in {"all", params.level}:  # what was silenced stays so
+    if call.session.preferences.level(call.room.id) not in {"all", params.level}:  # what was silenced stays so
         call.session.preferences.notify_after[call.room.id] = call.feed.last
     call.session.preferences.notification_levels[call.room.id] = params.level
 

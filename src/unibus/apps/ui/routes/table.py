@@ -9,9 +9,9 @@ from pydantic import BaseModel, PlainValidator
 from pydantic_core import to_json
 
 from unibus import Client, Position, Room
-from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
 from unibus.apps.ui.phones.pairing import Browser
+from unibus.apps.ui.rooms.feed import RoomFeed
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
 from unibus.errors import NotFoundError
@@ -88,9 +88,11 @@ class RouteTable(list[web.RouteDef]):
 
         async def handle(request: web.Request) -> web.StreamResponse:
             arguments = [await _parse(request, model)] if model else []
-            result = await function(Call(request), *arguments)
-            if method == "POST":
-                request[SESSION].notify()
+            try:
+                result = await function(Call(request), *arguments)
+            finally:
+                if method == "POST":
+                    request[SESSION].changes.notify()
             return result if isinstance(result, web.StreamResponse) else web.json_response(body=to_json(result))
 
         self.append(web.route(method, path, handle))

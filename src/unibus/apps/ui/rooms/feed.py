@@ -7,20 +7,21 @@ import sys
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
-from datetime import UTC, datetime
+from contextlib import aclosing
 from functools import partial
 
-from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus import Blob, Client, Event, Message, OpenItems, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
-from unibus.apps.ui.items import RoomItems
-from unibus.apps.ui.notifications.unread import Unread
+from unibus.apps.ui.changes import Changes
 from unibus.apps.ui.preferences import START, Preferences
+from unibus.apps.ui.rooms.cards import CardStates
+from unibus.apps.ui.rooms.loading import fetch_messages, load_items, load_unread, read_backlog
+from unibus.apps.ui.rooms.state import RoomState, Summary
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
 from unibus.apps.ui.views.state import DeletionView, RoomView
-from unibus.errors import BusRestoredError, InvalidInputError, LimitReachedError, NotFoundError, UnknownUserError
+from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50
 RETRY_INTERVAL = 2.0  # seconds
@@ -31,11 +32,17 @@ PAGE_EXTRA_BYTES = 2**20  # more than a frame, so that a full page never fits in
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_DELETIONS = 100
 MAX_SENDS = 32  # in flight; they outlast their requests, so no limit on those bounds them
-SCAN_SLICE, SCAN_PAUSE = 0.01, 0.02  # seconds for which the scan of unread history works and rests in turn
 
 
 class RoomFeed:
-    """A room's recent messages and this user's sends. It runs from creation until `close`."""
+    """A room's reader, its recent messages and this user's sends. It runs from creation until `close`.
+
+    Attributes:
+        label: The room's name, made unique among the user's rooms.
+        state: Has every message up to `last`. At first it is a stand-in, which knows only the recent ones.
+        watched_until: Until when someone is at a tab that shows new messages, on the monotonic clock.
+        error: Why the room cannot be read.
+    """
 
     def __init__(
         self,
@@ -43,36 +50,40 @@ class RoomFeed:
         room: Room,
         preferences: Preferences,
         warnings: Warnings,
-        on_change: Callable[[], None],
+        changes: Changes,
         max_bytes: int = RECENT_BYTES,
     ) -> None:
         self.room = room
-        self.items = RoomItems(room, client.user_id, partial(self.newer, limit=SEARCH_PAGE_SIZE))
-        self.unread = Unread(client, room, preferences, self.items, max_bytes)
+        self.label = room.name
+        self.state = RoomState(client, room, preferences, max_bytes, START)
+        self.cards = self._create_cards()
+        self.watched_until = 0.0
         self.error: str | None = None
         self.last_upload: Blob | None = None
         self._client = client
         self._preferences = preferences
         self._warnings = warnings
-        self._on_change = on_change
+        self._changes = changes
         self._recent: deque[Message] = deque()
         self._max_bytes = max_bytes
         self._page_bytes = max_bytes + PAGE_EXTRA_BYTES
         self._recent_bytes = 0
         self._recent_after = START  # `_recent` has every message after this position
         self._last_evicted = START
-        self._changes: list[RoomChange] = []
+        self._room_changes: list[RoomChange] = []
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
         self._sends: set[asyncio.Task[Position]] = set()
         self._loaded = False
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
-        self._tasks = [asyncio.create_task(self._run(), name=f"feed {room.id}")]
-        self._items_loader: asyncio.Task[None] | None = None
-        self._saved_at: Position | None = None
+        self._reader = asyncio.create_task(self._run(), name=f"feed {room.id}")
+        self._loader: asyncio.Task[None] | None = None
+        self._saved: Summary | None = None
+        self._counted: Summary | None = None
+        self._unread_count = 0
 
     async def close(self) -> None:
         """Stop reading and sending."""
-        await cancel_tasks(self._items_loader, *self._tasks, *self._sends)
+        await cancel_tasks(self._loader, self._reader, *self._sends)
 
     @property
     def last(self) -> Position:
@@ -89,80 +100,92 @@ class RoomFeed:
             except UnibusError as error:
                 self._warnings.report(error, self.room.name)
                 self.error = self._warnings.explain(error) if self.room.role else None
-                self._on_change()
+                self._changes.notify()
             await asyncio.sleep(RETRY_INTERVAL)
 
     async def _follow(self) -> None:
         if not self._loaded:
             for message in await self.history(RECENT_MESSAGES + 1):
                 self._remember(message)
-            self.unread.rewind(self.last)
-            for message in self._recent:
-                self._apply(message, stored=True)
-            self._tasks.append(asyncio.create_task(self._scan(self._recent_after), name=f"scan {self.room.id}"))
-            self._start_loading_items()
-        self._loaded, self.error = True, None
-        self._on_change()
+            self._reset_state(self.last)
+        self._loaded = True
+        self.error = None
+        self._changes.notify()
         start = self._recent[-1] if self._recent else self._last_evicted
         async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
             async for message in messages:
                 self._remember(message)
-                self._apply(message)
-                self._on_change()
+                self.state.add(message)
+                self._changes.notify()
 
-    async def _scan(self, end: Position) -> None:
-        """Read the unread history up to `end`, to find mentions and urgent alerts. Pages go first."""
-        older, position = Unread(self._client, self.room, self._preferences, self.items, self._max_bytes), START
-        while (position := max(position, self.unread.read)) < end and self.room.role:
-            await asyncio.sleep(RETRY_INTERVAL)
-            if self.unread.level == "none":
+    def _reset_state(self, end: Position) -> None:
+        """Forget what came after `end`, and use a stand-in until the whole state is loaded."""
+        self._preferences.rewind(self.room.id, end)
+        create_state = partial(RoomState, self._client, self.room, self._preferences, self._max_bytes, self.last)
+        self.state = create_state()
+        self.cards = self._create_cards()
+        for message in self._recent:
+            self.state.add(message)
+        if self._loader is not None:
+            self._loader.cancel()
+        self._loader = asyncio.create_task(self._load_state(create_state, end), name=f"load {self.room.id}")
+
+    def _create_cards(self) -> CardStates:
+        return CardStates(self.room, partial(self.newer, limit=SEARCH_PAGE_SIZE))
+
+    async def _load_state(self, create_state: Callable[[OpenItems], RoomState], end: Position) -> None:
+        if self.room.id not in self._preferences.open_items and not self.is_recent(START):
+            await asyncio.sleep(RETRY_INTERVAL)  # pages go first, since the first search can take seconds
+        while not self.state.complete:
+            if not self.room.role:  # the user may be added again
+                await asyncio.sleep(RETRY_INTERVAL)
                 continue
-            await self.items.attempted.wait()  # or repeats would displace the message that they repeat
-            with suppress(UnibusError):  # `_run` meets and reports the same error
-                async with aclosing(self.room.messages(position, follow=False, on_rejected=self._on_rejected)) as rest:
-                    pause_at = time.monotonic() + SCAN_SLICE
-                    async for message in rest:
-                        if message.position > end or self.unread.read >= end:
-                            break
-                        older.add(message, stored=True)
-                        position = message.position
-                        if time.monotonic() > pause_at:
-                            await asyncio.sleep(SCAN_PAUSE)
-                            pause_at = time.monotonic() + SCAN_SLICE
-                position = end
-        await self.items.attempted.wait()  # no cursor may pass the messages that wait for this
-        self.unread.prepend(older)
-        self._on_change()
+            try:
+                state = create_state(await load_items(self.room, self._preferences))
+                await self._catch_up(state, end)
+            except UnibusError:  # `_run` meets and reports the same error
+                self.state.notifies_history = True  # a repeated page is better than a missed one
+                self._changes.notify()
+                await asyncio.sleep(RETRY_INTERVAL)
+            else:
+                state.take_over(self.state)
+                self.state = state
+                self._changes.notify()
 
-    def _start_loading_items(self) -> None:
-        async def load() -> None:
-            if self.room.id not in self._preferences.open_items and not self.is_recent(START):
-                await asyncio.sleep(RETRY_INTERVAL)  # pages go first, since the first search can take seconds
-            while self.room.role and not self.items.complete:
-                try:
-                    await self.items.load_open(self._preferences.open_items.get(self.room.id))
-                except UnibusError as error:  # `_run` meets and reports the same error
-                    if isinstance(error, InvalidInputError):  # not from this version
-                        self._preferences.open_items.pop(self.room.id, None)
-                    self.items.attempted.set()
-                    await asyncio.sleep(RETRY_INTERVAL)
-            self._on_change()
+    async def _catch_up(self, state: RoomState, end: Position) -> None:
+        """Apply what the last launch left unread, and then every later message up to `last`."""
+        saved = load_unread(self.room, self._preferences, end)
+        recent = {message.position: message for message in self._recent if message.position in saved.messages}
+        older = await fetch_messages(self.room, saved.messages - recent.keys(), self._report)
+        for message in [*older, *recent.values()]:
+            state.add(message)
+        state.position = saved.position
+        while not self.is_recent(state.position):
+            backlog_end = self._recent_after  # the reader moves it on meanwhile
+            async with aclosing(read_backlog(self.room, state.position, state.items, self._report)) as backlog:
+                async for message in backlog:
+                    if message.position > backlog_end:
+                        break
+                    state.add(message)
+            state.position = backlog_end
+        for message in self._recent:
+            if message.position > state.position:
+                state.add(message)
 
-        if self._items_loader is not None:
-            self._items_loader.cancel()
-        self._items_loader = asyncio.create_task(load(), name=f"open items {self.room.id}")
-        self._items_loader.add_done_callback(lambda _: self.items.attempted.set())
+    def summarize(self) -> Summary:
+        """Return the state's summary, and have the session woken when that expires."""
+        summary = self.state.summarize()
+        self._changes.notify_in(summary.expires_at - time.time())
+        return summary
 
-    def save_items(self) -> None:
-        """Put the ids of the open items into the preferences, so that they outlast this launch."""
-        if self.items.complete and self._saved_at != self.items.state.position:
-            self._saved_at = self.items.state.position
-            self._preferences.open_items[self.room.id] = self.items.state.save(datetime.now(UTC))
-
-    def _apply(self, message: Message, *, stored: bool = False) -> None:
-        confirms_own_answer = self.items.add(message)
-        if not confirms_own_answer:
-            self.unread.add(message, stored=stored)
+    def save(self) -> None:
+        """Put the state into the preferences if it has changed, so that it outlasts this launch."""
+        if not self.state.complete:
+            return
+        summary = self.state.summarize()
+        if summary is not self._saved:
+            self.state.save()
+            self._saved = summary
 
     def _remember(self, message: Message) -> None:
         self._recent.append(message)
@@ -171,47 +194,51 @@ class RoomFeed:
             self._recent_after = self._last_evicted = self._recent[0].position
             self._recent_bytes -= self._recent.popleft().footprint
 
-    def _on_rejected(self, rejection: RejectedFrame) -> None:
+    def _report(self, rejection: RejectedFrame) -> None:
         self._warnings.report(rejection.error, self.room.name)
         if isinstance(rejection.error, LimitReachedError):
             self._warnings.add(f"{self.room.name} loads slowly", "Tell the room's owner.", rejection.error)
+        self._changes.notify()
+
+    def _on_rejected(self, rejection: RejectedFrame) -> None:
+        self._report(rejection)
         if isinstance(rejection.error, BusRestoredError):  # new messages may get the positions of the lost ones
             while self._recent and self.last.sequence >= rejection.sequence:
                 self._recent_bytes -= self._recent.pop().footprint
                 self._timeline = secrets.token_hex(8)
             self._recent_after = min(self._recent_after, Position(rejection.sequence, 0))
             self._last_evicted = self._last_evicted if self._last_evicted.sequence < rejection.sequence else START
-            self.unread.rewind(Position(rejection.sequence - 1, sys.maxsize))
-            self.items.reset()
-            for message in self._recent:
-                self.items.add(message)
-            self._start_loading_items()
-        self._on_change()
+            self._reset_state(Position(rejection.sequence - 1, sys.maxsize))
 
     def on_deleted(self, event: Event) -> None:
         """Remove a deleted message here and from open pages."""
         for message in [message for message in self._recent if message.deleted]:
             self._recent.remove(message)
         self._recent_bytes = sum(message.footprint for message in self._recent)
+        self._counted = None
         self._deleted.append(DeletionView(sender=event.user_id or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
             self._deleted, self._timeline = [], secrets.token_hex(8)
 
     def view(self) -> RoomView:
         """Describe the room."""
-        user = self._client.user_id
-        read, important = self.unread.read, self.unread.count_important()
-        unread = sum(message.position > read and is_incoming(message, user) for message in self._recent)
+        summary = self.summarize()
+        read = self._preferences.read_position(self.room.id)
+        if summary is not self._counted:
+            unread = [message for message in self._recent if message.position > read]
+            self._unread_count = sum(is_incoming(message, self._client.user_id) for message in unread)
+            self._counted = summary
+        hosts = set(self.room.hosts.values())
         return RoomView(
             id=self.room.id,
             name=self.room.name,
-            label=self.unread.label,
+            label=self.label,
             direct=self.room.is_direct,
             role=self.room.role,
             archived=self.room.archived,
             head=self.room.change_count,
             members=len(self.room.members),
-            hosts=sorted(hosts := {*self.room.hosts.values()}),
+            hosts=sorted(hosts),
             former_hosts=sorted({*self.room.former_hosts.values()} - hosts),
             loaded=self._loaded or not self.room.role,
             error=self.error,
@@ -219,10 +246,10 @@ class RoomFeed:
             deleted=self._deleted,
             last=str(self.last),
             read=str(read),
-            unread=max(unread, important),
-            important=important,
-            level=self.unread.level,
-            items=self.items.version(),
+            unread=max(self._unread_count, summary.important),
+            important=summary.important,
+            level=self._preferences.level(self.room.id),
+            items=summary.version,
         )
 
     def is_recent(self, position: Position) -> bool:
@@ -300,9 +327,9 @@ class RoomFeed:
 
     async def changes(self) -> list[RoomChange]:
         """Return all changes to the room, fetching only the new ones."""
-        known = self._changes
-        self._changes = known + await self.room.changes(len(known))
-        return self._changes
+        known = self._room_changes
+        self._room_changes = known + await self.room.changes(len(known))
+        return self._room_changes
 
     async def send(
         self,

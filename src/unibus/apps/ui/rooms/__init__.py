@@ -1,0 +1,1 @@
+"""Follows each room with one reader, and keeps the one state that pages, counts and notifications derive from."""

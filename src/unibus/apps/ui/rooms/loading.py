@@ -1,0 +1,68 @@
+"""Brings a room's state from where the last launch saved it up to the messages that the feed has in memory."""
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Callable, Collection
+from contextlib import aclosing, suppress
+from datetime import datetime
+
+from pydantic import ValidationError
+
+from unibus import Message, OpenItems, Position, RejectedFrame, Room
+from unibus.apps.ui.preferences import START, Preferences
+from unibus.apps.ui.rooms.state import SavedUnread
+from unibus.errors import InvalidInputError
+
+FETCH_PAGE_SIZE, FETCH_PAGE_BYTES = 25, 2**20  # opening a delivery costs about as much as reading such a page
+WORK_SLICE, PAUSE = 0.01, 0.02  # seconds for which reading a backlog works and rests in turn, so that pages go first
+
+
+async def load_items(room: Room, preferences: Preferences) -> OpenItems:
+    """Return all open items, as of the room's end."""
+    with suppress(InvalidInputError):  # what another version saved is not needed to find them
+        return await room.open_items(preferences.open_items.get(room.id))
+    return await room.open_items()
+
+
+def load_unread(room: Room, preferences: Preferences, end: Position) -> SavedUnread:
+    """Return what is known about the messages up to `end`, the room's last. Those that were read are not needed."""
+    read = preferences.read_position(room.id)
+    try:
+        saved = SavedUnread.model_validate_json(preferences.unread.get(room.id, ""))
+    except ValidationError:
+        saved = SavedUnread(position=START, messages=set())
+    position = min(max(read, saved.position), end)  # after a restore, new messages may get the later positions
+    return SavedUnread(position=position, messages={item for item in saved.messages if read < item <= position})
+
+
+async def fetch_messages(
+    room: Room, positions: Collection[Position], on_rejected: Callable[[RejectedFrame], None]
+) -> list[Message]:
+    """Return the messages that are still at these positions, oldest first. One request serves several neighbours."""
+    found = []
+    remaining = sorted(positions)
+    while remaining:
+        last = remaining.pop()
+        before = Position(last.sequence, last.offset + 1)
+        page = await room.history(FETCH_PAGE_SIZE, before, on_rejected=on_rejected, max_bytes=FETCH_PAGE_BYTES)
+        if not page:
+            break
+        found += [message for message in page if message.position in positions]
+        remaining = [position for position in remaining if position < page[0].position]
+    return sorted(found, key=lambda message: message.position)
+
+
+async def read_backlog(
+    room: Room, after: Position, items: OpenItems, on_rejected: Callable[[RejectedFrame], None]
+) -> AsyncGenerator[Message, None]:
+    """Yield the stored messages after a position. In a room that was never read, go back only as far as `items` did."""
+    start: Position | datetime = after
+    if after == START and items.searched_since is not None:
+        start = items.searched_since
+    pause_at = time.monotonic() + WORK_SLICE
+    async with aclosing(room.messages(start, follow=False, on_rejected=on_rejected)) as messages:
+        async for message in messages:
+            yield message
+            if time.monotonic() > pause_at:
+                await asyncio.sleep(PAUSE)
+                pause_at = time.monotonic() + WORK_SLICE

@@ -13,7 +13,8 @@ from jeepney.io.asyncio import DBusRouter, Proxy, open_dbus_connection
 from jeepney.wrappers import unwrap_msg
 
 from unibus._util.tasks import wait_first
-from unibus.apps.ui.notifications.notice import MAX_COUNT, Notice
+from unibus.apps.ui.notifications.notice import Notice
+from unibus.apps.ui.rooms.unread import MAX_COUNT
 from unibus.apps.ui.session import Session
 from unibus.model.alerts import DEFAULT_PRIORITY, URGENT
 

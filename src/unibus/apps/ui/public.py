@@ -35,7 +35,7 @@ ATTEMPT_BURST = 10
 COOKIE_LIFETIME = 400 * 86400  # the most that browsers allow
 COOKIE_RENEWAL = 30 * 86400  # other responses omit the cookie, so that one that goes astray does not give it away
 LAST_USE_PRECISION = 60
-POLL_INTERVAL = 0.2
+POLL_INTERVAL = 1.0  # ends an unpaired browser's idle requests; new requests, pushes and changes check the file too
 _log = logging.getLogger(__name__)
 
 
@@ -97,8 +97,8 @@ class PublicAccess:
     async def run(self) -> None:
         """Until cancelled, push to the paired browsers and disconnect all others."""
         reported = ""
-        async with aclosing(self._delivery):
-            while True:
+        async with aclosing(self._delivery), aclosing(self.session.changes.follow(POLL_INTERVAL)) as changes:
+            async for _ in changes:
                 paired: Mapping[str, Browser] = {}
                 try:
                     paired = self._follow_pairings()
@@ -106,7 +106,6 @@ class PublicAccess:
                     if error.message != reported:
                         _log.warning("no phone is served: %s", reported := error.message)
                 self.disconnect(keep=paired)
-                await asyncio.sleep(POLL_INTERVAL)
 
     def _follow_pairings(self) -> Mapping[str, Browser]:
         """Apply changes to the pairing file, and return its browsers."""

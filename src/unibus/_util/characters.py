@@ -77,7 +77,9 @@ def reveal(text: str) -> str:
         char = match[1]
         if char is None or char in allowed:
             return match[0]
-        return f"⟨0x{ord(char) & 0xFF:02X}⟩" if "\udc80" <= char <= "\udcff" else f"⟨U+{ord(char):04X}⟩"
+        if "\udc80" <= char <= "\udcff":  # a byte that is not valid UTF-8
+            return f"⟨0x{ord(char) & 0xFF:02X}⟩"
+        return f"⟨U+{ord(char):04X}⟩"
 
     revealed = _HIDDEN.sub(spell, text)
     if allowed:
@@ -90,7 +92,9 @@ def _limit_marks(text: str) -> str:
     for combining, chars in groupby(text, _is_combining):
         run = "".join(chars)
         excess = len(run) - MAX_COMBINING_MARKS
-        parts.append(f"{run[:MAX_COMBINING_MARKS]}⟨+{excess:,} marks⟩" if combining and excess > 0 else run)
+        if combining and excess > 0:
+            run = f"{run[:MAX_COMBINING_MARKS]}⟨+{excess:,} marks⟩"
+        parts.append(run)
     return "".join(parts)
 
 
@@ -149,7 +153,9 @@ def _spell_lookalikes(token: str) -> str:
     token = "".join(map(_spell_mixed_word, words))
     token = _LONE_SYMBOL.sub(_spell_if_like_ascii, token)
     # Alone, a word such as the Russian "орех" is ordinary. Before ".com", it is not.
-    return _NON_ASCII_WORD.sub(_spell_if_like_ascii, token) if _ASCII_LETTER.search(token) else token
+    if _ASCII_LETTER.search(token):
+        token = _NON_ASCII_WORD.sub(_spell_if_like_ascii, token)
+    return token
 
 
 def _is_in_cased_word(char: str) -> bool:
@@ -163,7 +169,9 @@ def _is_cased(char: str) -> bool:
 
 def _script(letter: str) -> str:
     """Return a name such as CYRILLIC. Styled letters, such as FULLWIDTH and MATHEMATICAL ones, have their own."""
-    return "LATIN" if letter <= _LAST_COMMON_LATIN else unicodedata.name(letter, "").partition(" ")[0]
+    if letter <= _LAST_COMMON_LATIN:
+        return "LATIN"
+    return unicodedata.name(letter, "").partition(" ")[0]
 
 
 def _spell_mixed_word(word: str) -> str:
@@ -202,4 +210,5 @@ def trim(text: str) -> str:
 
 def excerpt(text: str, length: int) -> str:
     """Reveal the first `length` characters, and add an ellipsis if there are more."""
-    return reveal(text[:length]) + ("…" if len(text) > length else "")
+    ellipsis = "…" if len(text) > length else ""
+    return reveal(text[:length]) + ellipsis

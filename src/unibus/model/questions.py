@@ -19,7 +19,8 @@ from unibus.model.headers import MESSAGE_ID, TextWithMembers
 DEFAULT_CHOICES = ("approve", "deny")
 DEFAULT_TIMEOUT = 3600.0  # seconds
 MAX_TIMEOUT = timedelta(days=7)
-MAX_CHOICES, MAX_CHOICE_CHARS = 6, 32
+MAX_CHOICES = 6
+MAX_CHOICE_CHARS = 32
 # With its last line, a question is then short enough that no release of the web interface collapses it.
 MAX_TEXT_CHARS = MAX_QUESTION_CHARS
 MAX_TEXT_LINES = 22
@@ -70,7 +71,8 @@ class Question:
     def __post_init__(self) -> None:
         if not trim(self.text):
             raise InvalidInputError("the question is empty: say what is to be decided")
-        if (chars := len(self.text)) > MAX_TEXT_CHARS or self.text.count("\n") >= MAX_TEXT_LINES:
+        chars = len(self.text)
+        if chars > MAX_TEXT_CHARS or self.text.count("\n") >= MAX_TEXT_LINES:
             raise InvalidInputError(
                 f"a question must be readable as a whole, in {MAX_TEXT_CHARS} characters and {MAX_TEXT_LINES} lines, "
                 f"but this one has {chars} and {len(self.text.splitlines())}: shorten it"
@@ -116,7 +118,8 @@ class Question:
             # A minute more, because the asker computes the deadline before it signs the message.
             if not 0 <= fields.deadline <= sent_at.timestamp() + MAX_TIMEOUT.total_seconds() + 60:
                 return None
-            text, deadline = text.removesuffix(_last_line(fields.choices)), datetime.fromtimestamp(fields.deadline, UTC)
+            text = text.removesuffix(_last_line(fields.choices))
+            deadline = datetime.fromtimestamp(fields.deadline, UTC)
             return cls(text, tuple(fields.choices), tuple(fields.approvers), deadline)
         except (ValueError, InvalidInputError):  # also pydantic's errors, and a deadline after the year 9999
             return None
@@ -124,7 +127,8 @@ class Question:
 
 def _last_line(choices: Sequence[str]) -> str:
     """Return the line with which a client that shows only text can take part."""
-    return f"\n\nReply to this message with {list_alternatives(choices) if choices else 'your answer'}."
+    answers = list_alternatives(choices) if choices else "your answer"
+    return f"\n\nReply to this message with {answers}."
 
 
 class Closing(StrictModel):

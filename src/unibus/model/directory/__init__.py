@@ -107,7 +107,8 @@ class Directory(DirectoryState):
         self._add_admin_time(record)
 
     def _add_admin_time(self, record: Record) -> None:
-        if not ((signer := self.active_user_of(record.device)) and self.is_admin(signer)):
+        signer = self.active_user_of(record.device)
+        if not (signer and self.is_admin(signer)):
             return
         while self._admin_times and self._admin_times[-1][1] <= record.at:
             self._admin_times.pop()

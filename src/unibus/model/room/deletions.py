@@ -53,7 +53,8 @@ class Deletions:
     def find_erased(self, sender: str, frames: range) -> Iterator[tuple[int, DeviceId]]:
         """Yield the last of these frame numbers that each device has deleted as a whole frame of `sender`."""
         for signer, numbers in self._numbers.get(sender, {}).items():
-            if (index := bisect_left(numbers, frames.stop)) and numbers[index - 1] in frames:
+            index = bisect_left(numbers, frames.stop)
+            if index > 0 and numbers[index - 1] in frames:
                 yield numbers[index - 1], signer
 
     def count_erased(self, sender: str, envelope: Envelope, frames: int) -> int:

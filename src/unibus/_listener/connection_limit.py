@@ -17,8 +17,10 @@ GRACE_SECONDS = 5.0
 MAX_KNOWN_ADDRESSES = 10_000
 FREE_BYTES = 16 * 1024
 """Memory that any connection may hold, which is enough for an ordinary request."""
-BUDGET_BYTES, MAX_BYTES = 24 * 2**20, 32 * 2**20
-"""Memory that the other connections may hold together, without and with those that are being closed."""
+BUDGET_BYTES = 24 * 2**20
+"""Memory that the other connections may hold together, without those that are being closed."""
+MAX_BYTES = 32 * 2**20
+"""The same limit, including the connections that are being closed."""
 
 
 class Closable(Protocol):
@@ -138,13 +140,16 @@ class ConnectionLimiter:
 
     def _choose_victim(self, address: str | None) -> Closable | None:
         """Return the connection to evict, if any, for an already counted one from `address`."""
-        now, exceeds_share = self._clock(), self._accepted.exceeds_share(address)
+        now = self._clock()
+        exceeds_share = self._accepted.exceeds_share(address)
         if self._idle and not exceeds_share:
             heaviest = max(self._idle, key=self._accepted.per_address.__getitem__)
             if self._accepted.per_address[heaviest] > self._accepted.per_address[address]:
                 return _longest_idle(self._idle[heaviest].items())
-            if address in self._known and (unknown := [key for key in self._idle if key not in self._known]):
-                return _longest_idle(item for key in unknown for item in self._idle[key].items())
+            if address in self._known:
+                unknown = [key for key in self._idle if key not in self._known]
+                if unknown:
+                    return _longest_idle(item for key in unknown for item in self._idle[key].items())
         own_idle = self._idle.get(address, {})
         # An address that has idle connections, or half of the capacity, can only evict its own.
         evict_own = exceeds_share or any(

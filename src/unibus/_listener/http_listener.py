@@ -86,7 +86,9 @@ class Listener:
         app.middlewares.insert(0, _connection_middleware)
         app.on_response_prepare.append(self._close_unless_reusable)
         self._keep_alive = keep_alive
-        self.app, self.limits, self.tls = app, limits, tls
+        self.app = app
+        self.limits = limits
+        self.tls = tls
         self.strangers_only = strangers_only
         self.connection_key = connection_key
         self.connections = ConnectionLimiter(limits.connections, clock)
@@ -116,7 +118,8 @@ class Listener:
         """
         runner = web.AppRunner(self.app, shutdown_timeout=shutdown_timeout, handler_cancellation=handler_cancellation)
         await runner.setup()
-        server, loop = cast("web.Server", runner.server), asyncio.get_running_loop()
+        server = cast("web.Server", runner.server)
+        loop = asyncio.get_running_loop()
         try:
             # Like nats-server, accept IPv4 on an IPv6 socket, which asyncio disables.
             if host.startswith("::") and socket.has_dualstack_ipv6():
@@ -136,7 +139,9 @@ def _has_plain_framing(request: web.BaseRequest) -> bool:
     This lists what is safe, because parsers differ in ways that are not all known. HEAD is not safe: aiohttp sends the
     body of a streamed response to it, which a proxy takes for the next response.
     """
-    methods = {"POST", "PUT", "PATCH"} if request.body_exists else {"POST", "PUT", "PATCH", "GET", "DELETE"}
+    methods = {"POST", "PUT", "PATCH"}
+    if not request.body_exists:
+        methods |= {"GET", "DELETE"}
     return (
         request.version == HttpVersion11
         and request.method in methods
@@ -188,7 +193,9 @@ class Connection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start serving, if the connection limit allows it."""
-        listener, peer = self._listener, (transport.get_extra_info("peername") or (None,))[0]
+        listener = self._listener
+        peername = transport.get_extra_info("peername")
+        peer = peername[0] if peername else None
         self._address = listener.connection_key(peer)
         admission = self.admit(peer)
         self.over_limit = admission is not Admission.ACCEPT
@@ -225,7 +232,9 @@ class Connection(web.RequestHandler):
         if self._waiter is not None and self._task_handler is not None:
             self._task_handler.cancel()  # it may have been woken for a request that came with close_notify
         self._messages.clear()
-        self._body, self._tls, self.transport = EMPTY_PAYLOAD, None, None
+        self._body = EMPTY_PAYLOAD
+        self._tls = None
+        self.transport = None
         if self._timer is not None:
             self._timer.cancel()
         # Hide the error from aiohttp. It would raise it in a blocked write, creating a reference cycle that keeps the
@@ -253,7 +262,8 @@ class Connection(web.RequestHandler):
 
     def mark_authenticated(self) -> None:
         """Stop counting the connection as a stranger."""
-        self._authenticated, self._held_bytes = True, 0
+        self._authenticated = True
+        self._held_bytes = 0
         self._listener.memory.release(self)
         if self._listener.strangers_only:
             self._listener.connections.remove(self)
@@ -265,8 +275,10 @@ class Connection(web.RequestHandler):
         if data and not (self._authenticated or self._listener.memory.has_room(len(data) * _PARSED_FACTOR)):
             self.force_close()
             return
-        if data and (tls := self._tls) is not None:
-            in_handshake, size = not tls.established, len(data)
+        tls = self._tls
+        if data and tls is not None:
+            in_handshake = not tls.established
+            size = len(data)
             data = tls.decrypt(data)
             if in_handshake:
                 self._held_bytes += 2 * size
@@ -287,9 +299,13 @@ class Connection(web.RequestHandler):
         before = self._body.total_bytes
         super().data_received(data)
         if self._messages and self._messages[-1][1] is not self._body:
-            self._body, before = self._messages[-1][1], 0
+            self._body = self._messages[-1][1]
+            before = 0
         growth = self._body.total_bytes - before
-        self._read_ahead = 0 if growth or (self._authenticated and self._upgraded) else self._read_ahead + len(data)
+        if growth or (self._authenticated and self._upgraded):
+            self._read_ahead = 0
+        else:
+            self._read_ahead += len(data)
         if data:
             self._ends_with_headers = data.endswith(b"\r\n\r\n")
             body_bytes = min(growth, max(0, _MAX_BODY_BYTES - before))
@@ -321,7 +337,8 @@ class Connection(web.RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send the response. The connection may now be evicted, or clients that read slowly could hold every slot."""
-        connections, strangers_only = self._listener.connections, self._listener.strangers_only
+        connections = self._listener.connections
+        strangers_only = self._listener.strangers_only
         if not request.content.is_eof() and request.content_length is None:
             self._discard_input = True  # draining a chunked body is expensive: each chunk may be a single byte
         if self._discard_input or self.over_limit:
@@ -334,7 +351,8 @@ class Connection(web.RequestHandler):
         if self._authenticated or (self._ends_with_headers and not self._messages and request.content.is_eof()):
             self._held_bytes = 0  # in the second case, the parser cannot hold part of another request
         self._charge()
-        was_authenticated, self._authenticated = self._authenticated, False
+        was_authenticated = self._authenticated
+        self._authenticated = False
         if self.transport is not None:
             if strangers_only and was_authenticated:
                 self.admit(None)

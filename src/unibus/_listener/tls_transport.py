@@ -9,8 +9,13 @@ import ssl
 from contextlib import suppress
 from typing import Any
 
-_HEADER_BYTES, _MAX_PLAINTEXT_BYTES, _MAX_RECORD_BYTES = 5, 2**14, 2**14 + 2048  # RFC 5246, section 6.2
-_HANDSHAKE_TYPES, _ESTABLISHED_TYPES = range(20, 24), (21, 23)
+# RFC 5246, section 6.2
+_HEADER_BYTES = 5
+_MAX_PLAINTEXT_BYTES = 2**14
+_MAX_RECORD_BYTES = 2**14 + 2048
+
+_HANDSHAKE_TYPES = range(20, 24)
+_ESTABLISHED_TYPES = (21, 23)
 """The record types that may arrive. Later handshake records would renegotiate TLS 1.2, which OpenSSL refuses, but with
 thousands of alerts for one record, and without closing the connection.
 """
@@ -22,8 +27,10 @@ class TlsTransport:
     """Encrypts writes, and leaves flow control to `transport`, whose protocol passes its input to `decrypt`."""
 
     def __init__(self, transport: asyncio.Transport, context: ssl.SSLContext) -> None:
-        self._transport, self._context = transport, context
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._transport = transport
+        self._context = context
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._partial_record = b""
         self._partial_message = False
@@ -41,17 +48,23 @@ class TlsTransport:
 
     def get_extra_info(self, name: str, default: object = None) -> object:
         """Return `sslcontext`, by which aiohttp recognizes HTTPS, or a property of the socket."""
-        return self._context if name == "sslcontext" else self._transport.get_extra_info(name, default)
+        if name == "sslcontext":
+            return self._context
+        return self._transport.get_extra_info(name, default)
 
     def decrypt(self, data: bytes) -> bytes:
         """Return the plaintext that `data` completes. A TLS error or the client's close_notify closes the transport."""
-        rest, plaintext = memoryview(self._partial_record + data), list[bytes]()
+        rest = memoryview(self._partial_record + data)
+        plaintext = list[bytes]()
         try:
             while len(rest) >= _HEADER_BYTES and not self._transport.is_closing():
-                if rest[0] not in (_ESTABLISHED_TYPES if self.established else _HANDSHAKE_TYPES):
+                allowed_types = _ESTABLISHED_TYPES if self.established else _HANDSHAKE_TYPES
+                if rest[0] not in allowed_types:
                     self.close()
                     break
-                if len(rest) < (end := _HEADER_BYTES + min(int.from_bytes(rest[3:5]), _MAX_RECORD_BYTES)):
+                length = int.from_bytes(rest[3:5])
+                end = _HEADER_BYTES + min(length, _MAX_RECORD_BYTES)
+                if len(rest) < end:
                     break
                 self._incoming.write(rest[:end])
                 rest = rest[end:]
@@ -63,7 +76,8 @@ class TlsTransport:
         return b"".join(plaintext)
 
     def _read_record(self) -> bytes:
-        pending, self._partial_message = self._outgoing.pending, False
+        pending = self._outgoing.pending
+        self._partial_message = False
         try:
             if not self.established:
                 self._tls.do_handshake()
@@ -78,8 +92,10 @@ class TlsTransport:
 
     def write(self, data: bytes) -> None:
         """Encrypt and send `data`, in pieces because a BIO never shrinks."""
-        view, records = memoryview(data), []
-        for start in range(0, 0 if self._transport.is_closing() else len(view), _MAX_PLAINTEXT_BYTES):
+        view = memoryview(data)
+        records = []
+        size = 0 if self._transport.is_closing() else len(view)
+        for start in range(0, size, _MAX_PLAINTEXT_BYTES):
             try:
                 self._tls.write(view[start : start + _MAX_PLAINTEXT_BYTES])
             except ssl.SSLError:  # the client is in the middle of a key update

@@ -54,7 +54,12 @@ async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: P
     if not is_encrypted:
         raise InvalidInputError(f"{path} is damaged or not encrypted: use another backup, or omit --decrypt-with")
     plain = directory / "decrypted"
-    name, key = ("-", identity) if isinstance(identity, bytes) else (str(identity), None)
+    if isinstance(identity, bytes):
+        name = "-"  # age reads the key from standard input
+        key = identity
+    else:
+        name = str(identity)
+        key = None
     with plain.open("xb") as output:
         status, message = await _run(["--decrypt", f"--identity={name}", "--", str(path)], output, key)
     if status == 0:

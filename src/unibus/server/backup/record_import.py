@@ -40,7 +40,9 @@ def index_by_log(source: SnapshotReader) -> defaultdict[str, dict[str, bytes]]:
     index_entries = defaultdict[str, dict[str, bytes]](dict)
     for name, value in source.index_entries():
         log = room_log(name.rpartition("/")[2])
-        index_entries[log if log in logs else DIRECTORY][name] = value  # a newer unibus may index more than rooms
+        if log not in logs:  # a newer unibus may index more than rooms
+            log = DIRECTORY
+        index_entries[log][name] = value
     return index_entries
 
 

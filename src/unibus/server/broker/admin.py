@@ -97,7 +97,8 @@ class ClusterAdmin:
         """
         conns = self._supervisor.running().conns
         routes = (await fetch_status(conns, self._options.node)).routes
-        if replicas > (nodes := routes.size if routes is not None else 1):
+        nodes = routes.size if routes is not None else 1
+        if replicas > nodes:
             raise ConstraintError(
                 f"cannot keep {replicas} replicas: the cluster has {pluralize(nodes, 'node')}; add more nodes first"
             )

@@ -231,4 +231,7 @@ def build_announcements(
         event["record"] = record.raw.decode("ascii")
     body = dump_json(event)
     for user in users:
-        yield user, dump_json(event | {"sealed": b64u(sealed[user])}) if private and user in sealed else body
+        if private and user in sealed:
+            yield user, dump_json(event | {"sealed": b64u(sealed[user])})
+        else:
+            yield user, body

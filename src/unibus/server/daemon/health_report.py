@@ -132,6 +132,7 @@ def build_health(
     expiry = min((expiry for expiry in expiries if expiry is not None), default=None)
     route_expiry = cluster.route_tls_not_after if cluster else None
     reported = dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons)
+    blob_warnings = _blob_quota_warnings(blobs) if blobs else []
     problems = [
         *reported,
         closed,
@@ -142,7 +143,7 @@ def build_health(
         _expiry_warning("route certificate", route_expiry, now),
         *_store_problems(store, broker, now),
         *_broker_problems(broker),
-        *(_blob_quota_warnings(blobs) if blobs else []),
+        *blob_warnings,
         broker.data_loss,
         *broker.reasons,
     ]
@@ -198,7 +199,8 @@ def _broker_problems(broker: BrokerStatus) -> Iterator[str]:
             "set sync_interval: always in nats-server's jetstream block"
         )
     if broker.max_bytes and broker.stored_bytes and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO:
-        capacity, usage = format_size(broker.max_bytes), format_size(broker.stored_bytes)
+        capacity = format_size(broker.max_bytes)
+        usage = format_size(broker.stored_bytes)
         yield f"message storage is nearly full ({usage} of {capacity}): reduce room retention"
 
 
@@ -215,4 +217,6 @@ def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
 
 
 def _format_time(timestamp: float | None) -> str | None:
-    return None if timestamp is None else f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    if timestamp is None:
+        return None
+    return f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"

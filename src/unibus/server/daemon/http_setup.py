@@ -46,12 +46,14 @@ async def serve(
     Raises:
         StartupError: The address cannot be bound.
     """
-    limits, limiter = api.limits, api.limiter
+    limits = api.limits
+    limiter = api.limiter
+    relay_routes = relay.routes if state.options.nats_relay else []
     operations = [
         *status.routes,
         *monitoring.routes,
         *records.routes,
-        *(relay.routes if state.options.nats_relay else []),
+        *relay_routes,
         *audit.routes,
         *blobs.routes,
         *admin.routes,
@@ -92,7 +94,8 @@ def create_api(
     state: NodeState, broker: Broker, health: HealthSource, metrics: Metrics, rate_clock: Callable[[], float]
 ) -> Api:
     """Create the services that only the routes use. The caller closes `membership`."""
-    options, limits = state.options, state.options.limits
+    options = state.options
+    limits = state.options.limits
     limiter = RequestRateLimiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     queries = QueryService(state.cache, state.store, state.authorizer)

@@ -158,7 +158,8 @@ def _start_maintenance(
         if state.options.cluster is not None and state.peers.is_clock_in_sync():
             await state.audit.record_clock_correction()
 
-    totals, check_current = metrics.totals, state.cache.check_current
+    totals = metrics.totals
+    check_current = state.cache.check_current
     erasures = ErasureSweeper(
         state.store, broker, broker.messages.state, check_current, state.data_dir.path / ERASURES_FILE
     )

@@ -112,7 +112,8 @@ def create_route(operation: Operation, api: Api) -> web.RouteDef:
     authenticator = {Auth.USER: api.user_auth, Auth.INVITE: api.invite_auth}.get(operation.auth)
     is_streamed = isinstance(operation.request_body, str)
     max_body = (operation.max_body or api.limits.record_body) if operation.request_body else 0
-    model, status = body_model(operation.handler), operation.responses[0].status
+    model = body_model(operation.handler)
+    status = operation.responses[0].status
 
     async def handle(request: web.Request) -> web.StreamResponse:
         if authenticator is None or is_streamed:
@@ -126,7 +127,9 @@ def create_route(operation: Operation, api: Api) -> web.RouteDef:
             result = await operation.handler(SignedCall(request, api, caller), *arguments)
         if result is None:
             return web.Response(status=status)
-        return result if isinstance(result, web.StreamResponse) else json_response(result, status)
+        if isinstance(result, web.StreamResponse):
+            return result
+        return json_response(result, status)
 
     handler = handle if operation.long_running else with_timeout(handle, api.limits.request_timeout)
     options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}

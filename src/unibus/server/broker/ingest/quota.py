@@ -66,7 +66,8 @@ class SenderUsage:
 
     def stored_bytes(self, user: str, frames_by_room: Mapping[str, int]) -> int:
         """Return an upper bound on the bytes that remain, given how many of the user's frames each room still has."""
-        total, largest = Counter[str](), Counter[str]()
+        total = Counter[str]()
+        largest = Counter[str]()
         for usage in (users[user] for users in self._days.values() if user in users):
             total.update(usage.total)
             largest |= usage.largest

@@ -110,7 +110,8 @@ async def restore_stream(options: BrokerOptions, path: Path, state: StreamState)
 
 async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:
     """Run `restore_stream` in a temporary directory beside the snapshot at `path`, and discard the result."""
-    if state.bytes > (free := shutil.disk_usage(path.parent).free):  # a small file can declare any size
+    free = shutil.disk_usage(path.parent).free
+    if state.bytes > free:  # a small file can declare any size
         raise StorageUnavailableError(
             f"checking the messages takes {format_size(state.bytes)} of disk space, but {format_size(free)} is free"
         )

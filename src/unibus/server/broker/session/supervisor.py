@@ -71,7 +71,8 @@ class ServerSupervisor:
         Raises:
             StartupError: The server cannot start. The message says what to change.
         """
-        server, mode = self.server, self.options.mode
+        server = self.server
+        mode = self.options.mode
         await server.prepare()
         try:
             session = await self._start_session(context)
@@ -154,13 +155,15 @@ class ServerSupervisor:
         return session
 
     async def _supervise(self, context: SessionContext) -> None:
-        backoff, failures = backoff_delays(cap=MAX_RESTART_DELAY), 0
+        backoff = backoff_delays(cap=MAX_RESTART_DELAY)
+        failures = 0
         started_at = time.monotonic()
         while True:
             if self.session is not None:
                 await self._close_on_failure(self.session.scope)
             if time.monotonic() - started_at >= STABLE_UPTIME:
-                backoff, failures = backoff_delays(cap=MAX_RESTART_DELAY), 0
+                backoff = backoff_delays(cap=MAX_RESTART_DELAY)
+                failures = 0
             failures += 1
             await asyncio.sleep(next(backoff))
             started_at = time.monotonic()

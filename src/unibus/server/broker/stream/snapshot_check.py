@@ -20,10 +20,13 @@ ARCHIVE_VERSION = (2, 15)
 """The first nats-server that reads archives, and the newest whose snapshots are known here."""
 SUBJECT_DELIMITER = re.compile(rb"[ \t\r\n]")
 """nats-server restores any subject. With one of these, delivering it would inject protocol commands."""
-_MAX_STATE_BYTES, _MAX_CHUNK_BYTES, _MAX_FILE_BYTES = 2**14, 4 * 2**20, 256 * 2**20
+_MAX_STATE_BYTES = 2**14
+_MAX_CHUNK_BYTES = 4 * 2**20
+_MAX_FILE_BYTES = 256 * 2**20
 _PIECE_BYTES = 2**20
 _STORE_FILE = re.compile(rb"meta\.inf|meta\.sum|msgs/index\.db|msgs/\d+\.blk")
-_RECORD_HEADER, _MIN_RECORD_BYTES = struct.Struct("<I16xH"), 30
+_RECORD_HEADER = struct.Struct("<I16xH")
+_MIN_RECORD_BYTES = 30
 
 
 def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
@@ -35,16 +38,20 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
     """
     limit = 2 * declared_bytes + 8 * 2**20  # with headers
     with path.open("rb") as file:
-        chunks, buffer = _read_chunks(file, lambda: limit), bytearray()
+        chunks = _read_chunks(file, lambda: limit)
+        buffer = bytearray()
 
         def read(size: int) -> bytes:
             while len(buffer) < size and (chunk := next(chunks, None)):
                 buffer.extend(_decompress(*chunk))
-            data, buffer[:size] = bytes(buffer[:size]), b""
+            data = bytes(buffer[:size])
+            del buffer[:size]
             return data
 
-        header, names = read(512), set[bytes]()
-        if is_archive := header.startswith(b"NATSARC1"):
+        header = read(512)
+        names = set[bytes]()
+        is_archive = header.startswith(b"NATSARC1")
+        if is_archive:
             _check_archive(header + read(_MAX_STATE_BYTES))
         else:  # its files also hold any amount of deleted messages, which a member must not be able to use against it
             limit = max(limit + 8 * path.stat().st_size, free_bytes // 2)
@@ -53,7 +60,8 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
             if not 0 <= size <= _MAX_FILE_BYTES:
                 raise ValueError("invalid file size")
             _check_file(header, size, read, names)
-            header = read(-size % 512 + 512)[-size % 512 :]
+            padding = -size % 512
+            header = read(padding + 512)[padding:]
         for _ in chunks:
             pass
     return is_archive
@@ -73,7 +81,9 @@ def _check_archive(start: bytes) -> None:
 
 def _check_file(header: bytes, size: int, read: Callable[[int], bytes], names: set[bytes]) -> None:
     """Read and check the `size` bytes of a tar's file. A few KiB can expand to that, so it is read in pieces."""
-    name, kind, directory = header[:100].rstrip(b"\0"), header[156:157], header[345:500].rstrip(b"\0")
+    name = header[:100].rstrip(b"\0")
+    kind = header[156:157]
+    directory = header[345:500].rstrip(b"\0")
     # Other extended headers can rename a file.
     if kind == b"x" and size <= _MAX_STATE_BYTES and re.fullmatch(rb"\d+ mtime=[\d.]+\n", read(size)):
         return
@@ -113,7 +123,8 @@ def _read_chunks(file: BinaryIO, limit: Callable[[], int]) -> Iterator[tuple[Byt
         size = _read_varint(body) if header[0] == 0 else None
         if header[0] > 1 or (size or 0) > _MAX_CHUNK_BYTES:
             raise ValueError("invalid chunk")
-        if (total := total + (size or len(data))) > limit():
+        total += size or len(data)
+        if total > limit():
             raise BackupInvalidError("the message snapshot expands to more than its declared size")
         yield body, size
 
@@ -126,18 +137,27 @@ def _decompress(body: BytesIO, size: int | None) -> bytes:
     def number(width: int) -> int:
         return int.from_bytes(body.read(width), "little")
 
-    output, offset = bytearray(), 0
+    output = bytearray()
+    offset = 0
     while len(output) < size:
         length, kind = divmod(ord(body.read(1) or b"\2"), 4)  # at the end, an invalid copy
         if kind == 0:
-            output += body.read((length if length < 60 else number(length - 59)) + 1)
+            length = length if length < 60 else number(length - 59)
+            output += body.read(length + 1)
             continue
         if kind > 1:
-            length, offset = length + 1, number(2 * kind - 2)
-        elif new_offset := length >> 3 << 8 | number(1):
-            length, offset = length % 8 + 4, new_offset
+            length += 1
+            offset = number(2 * kind - 2)
         else:
-            length = 4 + (length if length < 5 else number(length - 4) + (4, 256, 65_536)[length - 5])
+            new_offset = (length >> 3 << 8) | number(1)
+            if new_offset:
+                length = length % 8 + 4
+                offset = new_offset
+            elif length < 5:  # this and the next case repeat the previous offset
+                length += 4
+            else:
+                base = (4, 256, 65_536)[length - 5]
+                length = 4 + base + number(length - 4)
         if not 0 < offset <= len(output) or len(output) + length > size:
             raise ValueError("invalid copy")
         pattern = output[-offset : length - offset] if length < offset else output[-offset:]

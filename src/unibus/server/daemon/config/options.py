@@ -91,12 +91,15 @@ def _parse_size_flag(text: str, flag: str) -> int:
 
 
 def _blob_limits(flags: Flags, store: str) -> BlobLimits:
-    per_user, total = BlobLimits().max_user_bytes, BlobLimits().max_total_bytes
+    per_user = BlobLimits().max_user_bytes
+    total = BlobLimits().max_total_bytes
     if store != "kv" or not flags.nats_url:  # otherwise the blobs are on that server's disk
-        path = flags.data_dir.absolute() / (MESSAGES_DIR if store == "kv" else BLOBS_DIR)
+        subdirectory = MESSAGES_DIR if store == "kv" else BLOBS_DIR
+        path = flags.data_dir.absolute() / subdirectory
         disk = shutil.disk_usage(next(filter(os.path.exists, (path, *path.parents)))).total
         # An eighth fits into what one user's messages must leave free.
-        per_user, total = min(per_user, disk // 8), min(total, disk * 9 // 10)
+        per_user = min(per_user, disk // 8)
+        total = min(total, disk * 9 // 10)
     return BlobLimits(
         max_blob_bytes=_parse_size_flag(flags.blob_max_size, "--blob-max-size"),
         max_user_bytes=_parse_size_flag(flags.blob_quota_per_user or str(per_user), "--blob-quota-per-user"),
@@ -142,7 +145,8 @@ def resolve(flags: Flags) -> Options:
     )
     clustered = cluster_options is not None
     _check_store_flags(flags, store)
-    daily, total = flags.record_quota_size, flags.record_quota_total
+    daily = flags.record_quota_size
+    total = flags.record_quota_total
     options = Options(
         http_host=http_host,
         http_port=http_port,

@@ -42,9 +42,11 @@ class RequestAuditor:
 )
 async def list_audit_entries(call: SignedCall) -> AuditPage:
     """List this node's audit log entries. Requires an admin."""
-    api, query = call.api, call.request.query
+    api = call.api
+    query = call.request.query
     api.authorizer.require_admin(call.user)
-    after, limit = query_int(query, "after", 0, MAX_ENTRY), page_size(query)
+    after = query_int(query, "after", 0, MAX_ENTRY)
+    limit = page_size(query)
     wait = query_int(query, "wait", 0, MAX_WAIT_SECONDS)
     if wait:
         await api.audit.wait(after, wait)

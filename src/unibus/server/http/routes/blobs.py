@@ -34,7 +34,8 @@ from unibus.server.http.routing import Call, SignedCall
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 
 _MAX_BODY_BYTES = 2 * MAX_MANIFEST_BYTES
-_BLOB_PATH, _UPLOAD_PATH = "/v1/rooms/{room}/blobs/{blob}", "/v1/rooms/{room}/blobs/{blob}/upload"
+_BLOB_PATH = "/v1/rooms/{room}/blobs/{blob}"
+_UPLOAD_PATH = "/v1/rooms/{room}/blobs/{blob}/upload"
 _OCTETS = "application/octet-stream"
 _RANGE_HEADERS = {"Content-Range": "The byte range and total size"}
 _READ_ERRORS = (NotFoundError,)

@@ -133,7 +133,8 @@ async def get_bus(call: Call) -> BusView:
 )
 async def create_bus(call: Call) -> AppendView:
     """Create the bus from its first record. Requires the bootstrap token."""
-    token, limits = bootstrap_token(call.request), call.api.limits
+    token = bootstrap_token(call.request)
+    limits = call.api.limits
     call.api.membership.check_token(token)  # before reading the body
     body = parse_model(CreateBusRequest, await read_body(call.request, limits.record_body, limits.body_timeout))
     return _append_view(await call.api.membership.create_bus(token, body.record.encode()))
@@ -189,7 +190,8 @@ async def list_rooms(call: SignedCall) -> RoomsPage:
     after = query.get("after", "")
     if after:
         check_room_id(after)
-    name, former = query.get("name"), bool(query_int(query, "former", 0, 1))
+    name = query.get("name")
+    former = bool(query_int(query, "former", 0, 1))
     room_ids = await call.api.authorizer.list_rooms(call.user, after, limit + 1, name, former=former)
     has_more = len(room_ids) > limit
     return RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None)

@@ -249,7 +249,8 @@ def build_status(
     current = len([peer for peer in peers if peer.current and not peer.offline]) + 1
     if unhealthy := [str(peer.name) for peer in peers if _is_unhealthy(peer)]:
         reasons.append(f"offline or lagging replicas: {', '.join(sorted(unhealthy))}")
-    if (node_count := len(peers) + 1) < replicas and stale_reason is None:
+    node_count = len(peers) + 1
+    if node_count < replicas and stale_reason is None:
         reasons.append(f"records need {replicas} replicas but only {node_count} nodes store them: add a node")
     return StoreStatus(
         engine="kv",

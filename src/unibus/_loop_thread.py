@@ -214,8 +214,10 @@ def _install_record_factory() -> None:
     create_record = logging.getLogRecordFactory()
 
     def create(name: str | None, *args: Any, **kwargs: Any) -> logging.LogRecord:
-        if _current_owner() and _divert not in (filters := logging.getLogger(name).filters):
-            filters.insert(0, _divert)  # the others run in the log thread
+        if _current_owner():
+            filters = logging.getLogger(name).filters
+            if _divert not in filters:
+                filters.insert(0, _divert)  # the others run in the log thread
         return create_record(name, *args, **kwargs)
 
     logging.setLogRecordFactory(create)

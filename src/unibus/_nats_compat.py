@@ -93,7 +93,9 @@ class StrictParser(Parser):
 
     def partial_bytes(self, sid: int) -> int:
         """Return the buffered size of an incomplete message for subscription `sid`."""
-        return len(self.buf) if self._pending_message is not None and self._pending_message[0] == sid else 0
+        if self._pending_message is not None and self._pending_message[0] == sid:
+            return len(self.buf)
+        return 0
 
     async def _handle_line(self, line: bytes) -> None:
         client = self.nc
@@ -148,7 +150,9 @@ def _clean_headers(headers: bytes) -> bytes | None:
 
 def _ascii(text: bytes) -> bytes:
     """Replace non-ASCII bytes, which unibus never uses in subjects or headers, by question marks."""
-    return text if text.isascii() else text.decode("ascii", "replace").encode("ascii", "replace")
+    if text.isascii():
+        return text
+    return text.decode("ascii", "replace").encode("ascii", "replace")
 
 
 class _SocketTransport(TcpTransport):
@@ -164,8 +168,10 @@ class _SocketTransport(TcpTransport):
         await super().connect_tls(uri, ssl_context, buffer_size, connect_timeout)
         # nats-py creates a protocol but never gives it its transport. Without that, reading has no backpressure, and
         # asyncio logs a warning when the server closes.
-        if self._io_writer is not None and not (transport := self._io_writer.transport).is_closing():
-            transport.get_protocol().connection_made(transport)
+        if self._io_writer is not None:
+            transport = self._io_writer.transport
+            if not transport.is_closing():
+                transport.get_protocol().connection_made(transport)
 
     def writelines(self, payload: list[bytes]) -> None:
         with contextlib.suppress(RuntimeError):  # uvloop raises this for a closed transport; `drain` reports it

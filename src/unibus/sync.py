@@ -279,7 +279,8 @@ def _messages(source: _Wrapper[Any], messages: list[unibus.Message]) -> list[Mes
 
 
 def _decision(source: _Wrapper[Any], decision: unibus.Decision) -> unibus.Decision:
-    return replace(decision, reply=decision.reply and _message(source, decision.reply))
+    reply = None if decision.reply is None else _message(source, decision.reply)
+    return replace(decision, reply=reply)
 
 
 def _request(source: _Wrapper[Any], request: unibus.Request) -> Request:
@@ -323,7 +324,9 @@ class Room(_Wrapper[unibus.Room]):
     idempotent_sender = _converted(
         _in_loop(unibus.Room.idempotent_sender), lambda room, sender: IdempotentSender(room._thread, sender)
     )
-    send_nowait = _converted(_in_loop(unibus.Room.send_nowait), lambda room, it: PublishFuture(room._thread, it))
+    send_nowait = _converted(
+        _in_loop(unibus.Room.send_nowait), lambda room, future: PublishFuture(room._thread, future)
+    )
     queue = _converted(_in_loop(unibus.Room.queue), lambda room, queue: Queue(room._thread, queue))
     queues = _blocking(unibus.Room.queues)
     history = _converted(unibus.Room.history, _messages)

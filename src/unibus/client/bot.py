@@ -378,7 +378,9 @@ class Bot:
         def screen(message: Message) -> str | None:
             if message.sender_id == self.client.user_id and not self._include_own:
                 return ""
-            if command := self._find_command(word := "".join(message.text.split(maxsplit=1)[:1])):
+            words = message.text.split(maxsplit=1)
+            word = words[0] if words else ""
+            if command := self._find_command(word):
                 return self._explain_refusal(room, message, self._allow, command[1])
             if self._looks_like_command(word) and not (message.bot or self._message_handlers):
                 return None  # so that only one replica answers
@@ -488,7 +490,8 @@ class Bot:
         await message.reply("\n".join(lines) or "you may not run any of this bot's commands")
 
     def _explain_refusal(self, room: Room, item: Message | Request, *allow_lists: AllowList) -> str | None:
-        state, directory = self._replica.rooms[room.id], self._replica.directory
+        state = self._replica.rooms[room.id]
+        directory = self._replica.directory
         return explain_refusal(item, state, directory, *allow_lists, include_removed=self._include_removed)
 
     async def _read_requests(self, room: Room) -> None:

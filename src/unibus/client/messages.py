@@ -190,7 +190,9 @@ def encode_message(
         content_type = content_type or "application/json"
     elif isinstance(data, Alert):
         headers = data._encode() | dict(headers or {})  # noqa: SLF001 - not public
-        content_type, status, data = content_type or data.content_type, status or data.status, data.text
+        content_type = content_type or data.content_type
+        status = status or data.status
+        data = data.text
     if status is not None and read_status(status) is None:
         raise InvalidInputError(f"invalid status {status!r:.40}: expected firing or resolved")
     if status == "resolved" and not (headers or {}).get("sequence-id"):
@@ -200,17 +202,27 @@ def encode_message(
     fields: dict[str, object] = {
         "content_type": content_type or None,
         **({} if reply_to is None else _reply_fields(reply_to)),
-        "attachment": attachment and {"id": attachment.id, "name": attachment.name, "size": attachment.size},
+        "attachment": {"id": attachment.id, "name": attachment.name, "size": attachment.size} if attachment else None,
         "idempotency_key": key,
         "headers": dict(headers) if headers else None,
         "source": source,
         "status": status,
-        "started_at": started_at and int(started_at.timestamp() * 1000),
-        **(data.members if isinstance(data, TextWithMembers) else {}),
-        **({} if bot_mark is None else {"bot_depth": bot_mark.depth, "bot_chain": bot_mark.chain}),
-        **({"bot_depth": bot_depth} if bot_depth else {}),
+        "started_at": int(started_at.timestamp() * 1000) if started_at else None,
     }
+    if isinstance(data, TextWithMembers):
+        fields.update(data.members)
+    fields.update(_bot_fields(bot_mark, bot_depth))
     return add_headers(fields, to_bytes(data)) if any(fields.values()) else to_bytes(data)
+
+
+def _bot_fields(mark: BotMark | None, depth: int | None) -> dict[str, object]:
+    fields: dict[str, object] = {}
+    if mark is not None:
+        fields["bot_depth"] = mark.depth
+        fields["bot_chain"] = mark.chain
+    if depth:
+        fields["bot_depth"] = depth
+    return fields
 
 
 def _reply_fields(target: object) -> dict[str, object]:
@@ -340,7 +352,8 @@ class Message:
 
         It is only the sender's word, so show it beside `handle`.
         """
-        if self._block is None or (name := self._block.source) is None:
+        name = None if self._block is None else self._block.source
+        if name is None:
             return None
         return str(name) if is_valid_source(name) else ""
 
@@ -516,7 +529,11 @@ def iter_frame_messages(
             for offset, ((block, payload), size) in enumerate(parsed)
             if offset >= first_offset and (block is None or block.kind in kinds)
         ]
-        return (it for it in messages if queue_of(it) or not deletions.hides_at(sender, frame.id, it.position.offset))
+        return (
+            message
+            for message in messages
+            if queue_of(message) or not deletions.hides_at(sender, frame.id, message.position.offset)
+        )
     return (
         Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset), None, frame, source)
         for offset in range(first_offset, len(data))

@@ -28,7 +28,8 @@ class OutageLog:
 
     def warn(self, error: UnibusError, text: str, logger: logging.Logger = log) -> None:
         """Log `text`, unless `error` is an outage of a kind that was logged recently."""
-        now, is_outage = time.monotonic(), find_outage(error) or error.code == "internal"
+        now = time.monotonic()
+        is_outage = find_outage(error) or error.code == "internal"
         if not is_outage or now >= self._repeat_at.get(error.code, now):
             self._repeat_at[error.code] = now + REPEAT_WARNING_AFTER
             logger.warning("%s", text)

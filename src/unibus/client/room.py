@@ -148,7 +148,8 @@ class Room:
     @property
     def revoked_members(self) -> dict[str, datetime]:
         """When each member who was revoked from the bus, but not removed, was revoked, by handle. Provisional."""
-        directory, roles = self._context.directory, self._log.state.roles
+        directory = self._context.directory
+        roles = self._log.state.roles
         revoked = directory.revoked.items()
         return {directory.handle_of(user): from_unix_ms(at * 1000) for user, at in revoked if user in roles}
 
@@ -157,12 +158,17 @@ class Room:
         """The `User.host` of each hosted member or invitee, by handle. They can read this room. Provisional."""
         directory = self._context.directory
         users = sorted(self._log.state.participants(directory), key=directory.handle_of)
-        return {directory.handle_of(user): host for user in users if (host := directory.host_of(user))}
+        hosts = {}
+        for user in users:
+            if host := directory.host_of(user):
+                hosts[directory.handle_of(user)] = host
+        return hosts
 
     @property
     def former_hosts(self) -> dict[str, str]:
         """Like `hosts`, for users who have left the room or their host. It keeps the earlier keys. Provisional."""
-        directory, current = self._context.directory, self.hosts
+        directory = self._context.directory
+        current = self.hosts
         past = {directory.handle_of(user): host for user, host in self._log.state.past_hosts(directory).items()}
         return {handle: host for handle, host in past.items() if handle not in current}
 
@@ -550,7 +556,9 @@ class Room:
 
         if isinstance(since, str):
             return await loading.restore(self, since)
-        return await (loading.look_back(self) if since is None else loading.read_since(self, since))
+        if since is None:
+            return await loading.look_back(self)
+        return await loading.read_since(self, since)
 
     async def _build_question(
         self, text: str, approvers: Sequence[str], choices: Sequence[str], timeout: float, *, allow_self: bool
@@ -559,7 +567,9 @@ class Room:
 
         context = self._context
         await context.replica.catch_up(self.id, context.replica.recent)
-        asker, room, directory = context.user, self._log.state, context.directory
+        asker = context.user
+        room = self._log.state
+        directory = context.directory
         return build_question(text, approvers, choices, timeout, asker, room, directory, allow_self=allow_self)
 
     def _asker(self, question_id: str, source: str | None = None) -> "Asker":

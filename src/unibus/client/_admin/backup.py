@@ -90,12 +90,14 @@ async def read_progress(response: aiohttp.ClientResponse, progress: ProgressHand
         VerificationError: The response is not a progress stream.
         UnibusError: The operation failed.
     """
-    while (event := await _read_event(response)).result_bytes is None:
+    while True:
+        event = await _read_event(response)
+        if event.result_bytes is not None:
+            return event.result_bytes
         if event.error is not None:
             raise from_embedded_problem(event.error)
         if event.stage is not None:
             progress(event.stage, event.done, event.total)
-    return event.result_bytes
 
 
 async def read_result(response: aiohttp.ClientResponse, model: type[Model], progress: ProgressHandler) -> Model:

@@ -70,8 +70,14 @@ class AlertState:
     @property
     def resolution(self) -> Message | None:
         """What closed it: its sender's alert, a person's reply or, if it has no status, the acknowledgement."""
-        reply = _unless_void(self._resolution) or (None if status_of(self.message) else self.acknowledgement)
-        return reply or (None if self._end is None or self._end.deleted else self._end)
+        reply = _unless_void(self._resolution)
+        if reply is None and not status_of(self.message):
+            reply = self.acknowledgement
+        if reply is not None:
+            return reply
+        if self._end is None or self._end.deleted:
+            return None
+        return self._end
 
     @property
     def is_open(self) -> bool:

@@ -89,7 +89,9 @@ def build_question(
     members = room.participants(directory)
     handles = [handles] if isinstance(handles, str) else handles or ()
     approvers = [find_user(directory, handle.removeprefix("@"), among=members).user for handle in handles]
-    if not (approvers := approvers or ([*members - {asker}] if room.is_direct else [])):
+    if not approvers and room.is_direct:
+        approvers = list(members - {asker})
+    if not approvers:
         raise InvalidInputError(f"say who may answer in {room.name!r}, with --from (in Python, approvers)")
     if asker in approvers and not allow_self:
         raise InvalidInputError(
@@ -106,7 +108,8 @@ def build_question(
 
 
 def _accept(state: QuestionState, reply: Message) -> Decision:
-    choices, answer = state.question.choices, state.question.match(reply.text)
+    choices = state.question.choices
+    answer = state.question.match(reply.text)
     status: Literal["approved", "refused"] = "approved" if choices[:1] == (answer,) else "refused"
     return Decision(state.message.id, state.question, status if choices else "answered", answer, reply)
 
@@ -115,15 +118,19 @@ def _describe(decision: Decision) -> str:
     if decision.reply is None:
         return "Expired without a decision." if decision.status == "expired" else "Withdrawn."
     if decision.question.choices == DEFAULT_CHOICES:
-        return f"{'Approved' if decision else 'Denied'} by {decision.reply.handle}."
-    return f"Answered by {decision.reply.handle}{f': {decision.answer}' if decision.question.choices else '.'}"
+        verdict = "Approved" if decision else "Denied"
+        return f"{verdict} by {decision.reply.handle}."
+    if decision.question.choices:
+        return f"Answered by {decision.reply.handle}: {decision.answer}"
+    return f"Answered by {decision.reply.handle}."
 
 
 def _is_near_miss(state: QuestionState, message: Message) -> bool:
     """Return whether a person probably believes that a message has answered the question, although it has not."""
     if not is_from_person(message) or message.question or message.alert or state._is_answer(message):
         return False
-    is_approver, is_reply = message.sender_id in state.question.approvers, message.reply_to == state.message.id
+    is_approver = message.sender_id in state.question.approvers
+    is_reply = message.reply_to == state.message.id
     if state.question.match(message.text) is None:
         return is_approver and is_reply
     return is_reply or (is_approver and message.reply_to is None)
@@ -238,10 +245,14 @@ class Asker:
         if state._is_from_asker(message) and message.reply_to == self._id:
             self._near_misses.pop(message.idempotency_key or "", None)
         if message.sender_id in state.question.approvers and len(self._harmless) < MAX_HARMLESS:
-            self._harmless |= {message.id, frame_of(message).id} if frame_of(message).size == 1 else {message.id}
+            self._harmless.add(message.id)
+            frame = frame_of(message)
+            if frame.size == 1:
+                self._harmless.add(frame.id)
         if state._closing is not None:
             return True
-        if is_new := message.sender_id not in self._mistaken and _is_near_miss(state, message):
+        is_new = message.sender_id not in self._mistaken and _is_near_miss(state, message)
+        if is_new:
             self._mistaken.add(message.sender_id)
             self._near_misses[self._key(message.sender_id)] = message
         return is_new
@@ -289,8 +300,9 @@ class Asker:
         if (decision := await self._recall(state)) is not None:
             return decision
         reply = state.answer
-        doubt = reply and await self._find_doubt(state)
-        if (status := state.status(datetime.now(UTC))) == "open":
+        doubt = None if reply is None else await self._find_doubt(state)
+        status = state.status(datetime.now(UTC))
+        if status == "open":
             await self._explain_near_misses(state)
         if reply is None or status != "answered":
             return None
@@ -328,7 +340,8 @@ class Asker:
         return self._loss
 
     async def _explain_near_misses(self, state: QuestionState) -> None:
-        question, handle_of = state.question, self._context.directory.handle_of
+        question = state.question
+        handle_of = self._context.directory.handle_of
         for key, message in self._near_misses.items():
             if message.sender_id in question.approvers:
                 advice = f"Reply to the question itself with {list_alternatives(question.choices or ['your answer'])}"

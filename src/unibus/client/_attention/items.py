@@ -16,8 +16,11 @@ from unibus.client.messages import START, Message, Position, frame_of, status_of
 from unibus.model.questions import normalize_reply
 from unibus.model.sizes import pluralize
 
-MAX_PER_SOURCE, MAX_PER_SENDER = 100, 500  # questions, and alerts, of one room
-MAX_SENDER_BYTES, SMALL_BYTES = 4 * 2**20, 2048  # small ones are bounded by their number
+# The questions, and the alerts, of one room.
+MAX_PER_SOURCE = 100
+MAX_PER_SENDER = 500
+MAX_SENDER_BYTES = 4 * 2**20
+SMALL_BYTES = 2048  # small ones are bounded by their number
 LOOK_BACK = timedelta(days=7)
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _State = TypeVar("_State", AlertState, QuestionState)
@@ -66,7 +69,9 @@ def _importance(state: AlertState | QuestionState) -> tuple[int, bool]:
 
 
 def _is_open(state: AlertState | QuestionState, now: datetime) -> bool:
-    return state.is_open if isinstance(state, AlertState) else state.status(now) in {"open", "answered"}
+    if isinstance(state, AlertState):
+        return state.is_open
+    return state.status(now) in {"open", "answered"}
 
 
 def _is_worth_saving(state: AlertState, now: datetime) -> bool:
@@ -115,7 +120,9 @@ class OpenItems:
     def series_of(message: Message) -> str:
         """Return a key that the messages of one room, sender, source and sequence id share, or else the message id."""
         name = message.headers.get("sequence-id")
-        return f"{message.room_id} {message.sender_id} {message.source!r} {name}" if name else message.id
+        if not name:
+            return message.id
+        return f"{message.room_id} {message.sender_id} {message.source!r} {name}"
 
     @staticmethod
     def is_command(message: Message) -> bool:
@@ -182,7 +189,8 @@ class OpenItems:
         for state in alerts:
             parts = state.first, state.changed, state.message, state.acknowledgement, state.resolution
             messages += filter(None, parts)
-            series.append(([part and part.id for part in parts], state._repeats))
+            part_ids = [part.id if part else None for part in parts]
+            series.append((part_ids, state._repeats))
         saved = {
             "position": self.position,
             "stored_at": stored_at(self._last) if self._last else _EPOCH,
@@ -215,7 +223,9 @@ class OpenItems:
         del states[victim]
 
     def _limit_bytes(self, states: dict[str, _State], new: Message) -> None:
-        sizes, sources, now = {}, Counter[str | None](), stored_at(new)
+        sizes = {}
+        sources = Counter[str | None]()
+        now = stored_at(new)
         for key, state in states.items():
             if state.message.sender_id == new.sender_id:  # only its own count, or a long reply could hide an item
                 sizes[key] = sum(part.footprint for part in _parts(state) if part.sender_id == new.sender_id)
@@ -242,7 +252,8 @@ class OpenItems:
 
     def _add_alert(self, message: Message) -> None:
         series = self.series_of(message)
-        if (state := self.alerts.get(series)) and status_of(message) == "resolved":
+        state = self.alerts.get(series)
+        if state and status_of(message) == "resolved":
             state._add_resolution(message)
         elif state and state.is_open:
             state._update(message)

@@ -62,8 +62,12 @@ class QuestionState:
         if self.message.deleted:
             return "withdrawn"
         if self._closing is not None:
-            return "decided" if self.answer else "expired" if self._closing.status == "expired" else "withdrawn"
-        return "expired" if now >= self.question.deadline else "answered" if self.answer else "open"
+            if self.answer:
+                return "decided"
+            return "expired" if self._closing.status == "expired" else "withdrawn"
+        if now >= self.question.deadline:
+            return "expired"
+        return "answered" if self.answer else "open"
 
     def _counting_answer(self) -> Message | None:
         """Return the first refusal that is still valid, or else the first such answer."""

@@ -30,6 +30,10 @@ async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:
 
 def extend_timeout(seconds: float) -> None:
     """Give the handler that calls this, if any, more time."""
-    if (limit := _limit.get()) is not None and (when := limit.when()) is not None:
+    limit = _limit.get()
+    if limit is None:
+        return
+    deadline = limit.when()
+    if deadline is not None:
         with suppress(RuntimeError):  # a task that the handler started has outlived it
-            limit.reschedule(when + seconds)
+            limit.reschedule(deadline + seconds)

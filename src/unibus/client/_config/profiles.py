@@ -289,23 +289,34 @@ def _parse_profile(name: str, members: dict[str, Any]) -> Profile:
 
 
 def _follow_move(saved: Profile) -> Profile:
-    copies: dict[str, Any] = {field: copy for field in _PATH_FIELDS if (copy := _find_copy(getattr(saved, field)))}
+    copies: dict[str, Any] = {}
+    for field in _PATH_FIELDS:
+        if copy := _find_copy(getattr(saved, field)):
+            copies[field] = copy
     # An identity that a profile names directly is no copy. It may be another user's, with the same file name.
     named = (_FORMAT.load(_profile_path(name), lambda members: members.get("identity")) for name in _saved_names())
     if not copies or ("identity" in copies and str(copies["identity"]) in named):
         return saved
     profile = replace(saved, **copies)
-    if os.access(profile.identity, os.R_OK) and not os.path.lexists(state := profile.state_path):
-        _warn_once(f"profile {saved.name} was moved without {state}: copy it too, or a rollback can go undetected")
+    if os.access(profile.identity, os.R_OK):
+        state = profile.state_path
+        if not os.path.lexists(state):
+            _warn_once(f"profile {saved.name} was moved without {state}: copy it too, or a rollback can go undetected")
     return profile
 
 
 def _find_copy(path: Path | None) -> Path | None:
     """Return this home's copy of an unreadable file in one of unibus's directories in another home, on any system."""
-    if not path or os.access(path, os.R_OK) or not (match := _IN_OWN_DIRECTORY.search(str(path).replace("\\", "/"))):
+    if not path or os.access(path, os.R_OK):
         return None
-    directories = _config_dir(), platformdirs.user_state_path("unibus"), platformdirs.user_data_path("unibus")
-    return next((copy for directory in directories if os.access(copy := directory / match[1], os.R_OK)), None)
+    match = _IN_OWN_DIRECTORY.search(str(path).replace("\\", "/"))
+    if match is None:
+        return None
+    for directory in (_config_dir(), platformdirs.user_state_path("unibus"), platformdirs.user_data_path("unibus")):
+        copy = directory / match[1]
+        if os.access(copy, os.R_OK):
+            return copy
+    return None
 
 
 def _check_path(field: str, path: Path) -> Path:

@@ -180,7 +180,8 @@ class ConnectionManager:
 
     def _request_room(self, room: str, *, write: bool) -> None:
         if self._connection is not None and not self._connection.closed.is_set():
-            if not (self._access.may_write if write else self._access.may_subscribe)(room):
+            has_access = self._access.may_write if write else self._access.may_subscribe
+            if not has_access(room):
                 raise ForbiddenError(
                     f"you may not {'send to' if write else 'subscribe to'} room {room}: "
                     f"check your role with `unibus room show {room}`"
@@ -279,7 +280,8 @@ class ConnectionManager:
                     self._locator.demote_node()
                 else:
                     tls_failures = 0
-                fatal_error = None if 0 < tls_failures < self._locator.node_count else await self._fatal_error(error)
+                has_untried_node = 0 < tls_failures < self._locator.node_count
+                fatal_error = None if has_untried_node else await self._fatal_error(error)
                 if fatal_error is not None:
                     await self._fail(fatal_error)
                     return

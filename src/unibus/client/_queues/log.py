@@ -159,10 +159,12 @@ class QueueLog:
 
         Nothing shows whether it held events or ordinary messages. A revoked device counts as someone else.
         """
-        directory, deletions = self.context.directory, self.session.log.state.deletions
+        directory = self.context.directory
+        deletions = self.session.log.state.deletions
         if not frames or not deletions.count:
             return None
-        users = {entry.user for handle in self.workers if (entry := directory.owner_of(handle))}
+        owners = (directory.owner_of(handle) for handle in self.workers)
+        users = {owner.user for owner in owners if owner}
         erased = (
             (number, directory.handle_of(directory.user_of(signer)))
             for user in users
@@ -196,7 +198,9 @@ class QueueLog:
     def _verify_checkpoint(self, message: Message, snapshot: Snapshot) -> Snapshot | None:
         """Return the checkpoint with its sender among its devices, or None if any of them is revoked."""
         devices = (*snapshot.devices, message.device_id)
-        return None if self.any_revoked(devices) else snapshot.model_copy(update={"devices": devices})
+        if self.any_revoked(devices):
+            return None
+        return snapshot.model_copy(update={"devices": devices})
 
     def _report_revoked(self, message: Message) -> None:
         if message.device_id not in self._reported_devices:
@@ -259,10 +263,12 @@ class QueueLog:
 
     def not_found(self) -> NotFoundError:
         """Return the error for a queue that `load` did not find."""
-        strangers, workers = (" or ".join(sorted(handles)) for handles in (self.strangers, self.workers))
+        strangers = " or ".join(sorted(self.strangers))
+        workers = " or ".join(sorted(self.workers))
         hint = f"name {strangers} as a worker" if strangers else "start a worker first"
         if not strangers and (erased := self.find_erased(range(MAX_NUMBER))):
-            hint += f"; {erased[1]} deleted frame {erased[0]}, which may have held its events"
+            number, deleted_by = erased
+            hint += f"; {deleted_by} deleted frame {number}, which may have held its events"
         return NotFoundError(f"{self.session.log.name} has no queue {self.name!r} that is run by {workers}: {hint}")
 
     async def find_queues(self) -> dict[str, list[str]]:
@@ -286,7 +292,8 @@ class QueueLog:
         """Warn if retention has reached the jobs that wait after a place. It leaves no trace of how many there were."""
         room = self.session.log.state
         age = time.time() - room.created
-        if after == self._reported_expiry or not any(it.bytes or age > (it.seconds or age) for it in room.retentions):
+        may_have_expired = any(limit.bytes or (limit.seconds and age > limit.seconds) for limit in room.retentions)
+        if after == self._reported_expiry or not may_have_expired:
             return
         async with aclosing(self._read_after(START)) as messages:
             oldest = await anext(messages, None)
@@ -309,7 +316,10 @@ class QueueLog:
             first = await anext(jobs, None)
         if first is not None and time.time() - first.sent_at.timestamp() > MAX_FIRST_JOB_AGE:
             erased = self.find_erased(range(first.position.sequence, MAX_NUMBER))
-            doubt = f" or has lost its events ({erased[1]} deleted frame {erased[0]})" if erased else ""
+            doubt = ""
+            if erased:
+                number, deleted_by = erased
+                doubt = f" or has lost its events ({deleted_by} deleted frame {number})"
             raise InvalidInputError(
                 f"queue {self.name!r} is new{doubt}, and {self.session.log.name} has messages from "
                 f"{first.sent_at.astimezone():%Y-%m-%d %H:%M}: check the queue's name and workers, "

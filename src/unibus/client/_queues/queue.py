@@ -197,7 +197,9 @@ class Queue:
         if options.get("reply_to") is not None and self._handle in self._log.workers:
             raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
         readers = self._log.session.result_readers.values()
-        reader = next((it for it in readers if it.serves(self._log)), None) or ResultReader(self._log)
+        reader = next((reader for reader in readers if reader.serves(self._log)), None)
+        if reader is None:
+            reader = ResultReader(self._log)
         has_key = options.get("idempotency_key") is not None
         return await reader.submit(partial(self._sender.send, data, **options), timeout, has_key=has_key)
 

@@ -39,7 +39,8 @@ class ResultReader:
         self._has_worker = False
         self._loaded = asyncio.Event()
         self._failure: Exception | None = None
-        self._calls, self._last_used = 0, 0.0
+        self._calls = 0
+        self._last_used = 0.0
         self._sending: dict[asyncio.Event, None] = {}  # oldest first
         self._waiters = OrderedDict[str, _Waiter]()  # in the room's order, in which the outbox acknowledges
         work = wait_first(self._follow(), self._watch_deletions(), self._wait_until_unused())
@@ -74,7 +75,8 @@ class ResultReader:
                 raise InvalidInputError(f"job {job} was already submitted with this idempotency_key: use a new key")
             return await self._wait(job, timeout)
         finally:
-            self._calls, self._last_used = self._calls - 1, time.monotonic()
+            self._calls -= 1
+            self._last_used = time.monotonic()
 
     async def _wait(self, job: Receipt, timeout: float | None) -> Message | None:
         waiter = self._waiters[job.id] = _Waiter(job)
@@ -117,7 +119,8 @@ class ResultReader:
                 self._finish(job_id, None)
 
     async def _follow(self) -> None:
-        queue, room = self._queue, self._queue.session.log.name
+        queue = self._queue
+        room = self._queue.session.log.name
         state = await queue.load(evicted=False)
         self._has_worker = state is not None
         if state is None:
@@ -137,21 +140,27 @@ class ResultReader:
 
     async def _wait_for_receipt(self, job_id: str) -> None:
         """A job, and even its result, can arrive before the acknowledgement that tells its sender the id."""
-        for sent in () if job_id in self._waiters else list(self._sending):
+        if job_id in self._waiters:
+            return
+        for sent in list(self._sending):
             if job_id not in self._waiters:
                 await sent.wait()
 
     def _apply(self, message: Message, event: QueueEvent | None) -> None:
-        state, waiter = self._state, self._waiters.get(message.reply_to or "")
+        state = self._state
+        waiter = self._waiters.get(message.reply_to or "")
         if waiter is not None and message.handle in self._queue.workers and not message.device_revoked:
             waiter.replies[message.headers.get(QUEUE_HEADER)] = message
         if event is None:
             return
         self._has_worker |= isinstance(event, Snapshot | Update)
-        for job_id, _ in event.done if isinstance(event, Update) else ():
-            self._finish(job_id, None)
+        if isinstance(event, Update):
+            for job_id, _ in event.done:
+                self._finish(job_id, None)
         passed = event.start if isinstance(event, Snapshot) else state.waiting_after
-        for job_id in [it.job.id for it in takewhile(lambda it: it.job <= passed, self._waiters.values())]:
+        overtaken = takewhile(lambda waiting: waiting.job <= passed, self._waiters.values())
+        job_ids = [waiting.job.id for waiting in overtaken]  # a copy, because `_finish` removes waiters
+        for job_id in job_ids:
             if failed := state.failed.get(job_id) or state.evicted.get(job_id):
                 self._finish(job_id, f"failed: {failed.error}")
             elif job_id not in state.active:

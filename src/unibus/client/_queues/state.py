@@ -177,7 +177,9 @@ class QueueState:
         )
 
     def _keep(self, job_id: str) -> None:
-        self.requested_purges = [it.model_copy(update={"keep": (*it.keep, job_id)}) for it in self.requested_purges]
+        self.requested_purges = [
+            purge.model_copy(update={"keep": (*purge.keep, job_id)}) for purge in self.requested_purges
+        ]
 
     def purge(self, purge: Purge) -> None:
         """Drop waiting and failed jobs. Running ones stay."""
@@ -222,7 +224,8 @@ class QueueState:
         self._assign(job, "", failure.delay or 0.0, now)
         if failure.delay is None:
             self._remove(job.id)
-            self.failed[job.id], job.confirmed = job, False  # a checkpoint has no space for more
+            self.failed[job.id] = job
+            job.confirmed = False  # a checkpoint has no space for more
             if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
                 [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
                 oldest = self.failed.pop(next(item.id for item in self.failed.values() if item.sender == sender))

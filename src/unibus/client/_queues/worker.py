@@ -121,9 +121,11 @@ class Worker:
         state = self._state
         async with aclosing(self._queue.follow(state)) as frames:
             async for messages in frames:
-                if (mark := self._queue.retention_mark) != self._retention_mark:
+                mark = self._queue.retention_mark
+                if mark != self._retention_mark:
                     # Retention removes a job before its events, but not from memory.
-                    self._retention_mark, self._backlog = mark, Backlog(state.waiting_after)
+                    self._retention_mark = mark
+                    self._backlog = Backlog(state.waiting_after)
                 backlog = self._backlog
                 for message in messages:
                     if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
@@ -209,7 +211,9 @@ class Worker:
 
     def _check(self, message: Message) -> str | None:
         reason = self._check_message(message)
-        return self._state.explain_erased(message.id, message.position.sequence) if reason is None else reason
+        if reason is not None:
+            return reason
+        return self._state.explain_erased(message.id, message.position.sequence)
 
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
         attempts, limit = job.attempts, self._limits.attempts
@@ -304,7 +308,8 @@ class Worker:
         elif state.requested_purges:
             return state.requested_purges[0]
         elif self._needs_checkpoint():
-            state.frames_since_checkpoint, self._saved_through = 0, state.through[0]
+            state.frames_since_checkpoint = 0
+            self._saved_through = state.through[0]
             is_deleted = self._queue.session.log.state.deletions.hides
             self._done |= {key: (key, job.place) for key, job in state.failed.items() if is_deleted(job.sender, key)}
             return state.snapshot()

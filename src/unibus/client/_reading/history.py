@@ -32,7 +32,9 @@ class _HiddenMessages:
     """Counts what each sender's messages with a `kind` have cost one search."""
 
     def __init__(self, room: str, budget: int) -> None:
-        self._room, self.budget, self.spent = room, budget, defaultdict[str, float](float)
+        self._room = room
+        self.budget = budget
+        self.spent = defaultdict[str, float](float)
         self.reports: dict[str, RejectedFrame] = {}  # for each sender's latest skipped frame
 
     def skip_frame(self, sequence: int, sender: str, handle: str, messages: Sequence[bytes]) -> bool:
@@ -71,8 +73,11 @@ async def read_page(
     size = frames * EXPECTED_MESSAGE_BYTES
     hidden = _HiddenMessages(room, HIDDEN_BUDGET + 10 * limit)
     while True:
-        page, rejections = deque[Message](), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
-        size, read, held = min(size, MAX_NUMBER), 0, 0
+        page = deque[Message]()
+        rejections = deque[RejectedFrame](maxlen=MAX_REJECTIONS)
+        size = min(size, MAX_NUMBER)
+        read = 0
+        held = 0
         with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
             reader.skip_frame = hidden.skip_frame
             async with aclosing(reader.batches()) as batches:
@@ -86,7 +91,9 @@ async def read_page(
                         while len(page) > limit or (page and 0 < max_bytes <= held - page[0].footprint):
                             held -= page.popleft().footprint
         # The server ignores `size` for many frames, so a page that is bounded by bytes asks for more only if it must.
-        frames, size = frames * (1 if max_bytes and read >= size else _GROWTH), size * _GROWTH
+        has_enough_frames = max_bytes and read >= size
+        frames *= 1 if has_enough_frames else _GROWTH
+        size *= _GROWTH
         is_full = len(page) == limit or 0 < max_bytes <= held
         if is_full or not start or (page and max(hidden.spent.values(), default=0) > 2 * hidden.budget):
             break

@@ -341,12 +341,15 @@ class RoomReader:
             self._decryptor.accept(envelope, content, frame.sequence)
             handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
             self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
-            size, room_head = len(content.messages), content.room_head.sequence
+            size = len(content.messages)
+            room_head = content.room_head.sequence
             info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, size, room_head)
             deleted = self._replica.rooms[self._room].deletions
             data = kept = content.messages
             if self.skip_frame and deleted.count:
-                kept = tuple(it for offset, it in enumerate(data) if not deleted.hides_at(sender, info.id, offset))
+                kept = tuple(
+                    payload for offset, payload in enumerate(data) if not deleted.hides_at(sender, info.id, offset)
+                )
             if self.skip_frame and self.skip_frame(frame.sequence, sender, handle, kept):
                 data = ()
             messages = self._iter_messages(

@@ -22,7 +22,9 @@ from unibus.model.headers import HEADER_NAME
 
 KEY_LIFETIME = 3600.0  # seconds
 MAX_KEYS = 50_000  # per room; the oldest are forgotten first
-RECENT_MESSAGES, RECENT_BYTES = 250, 16 * 2**20  # searched whatever their age, for callers that accept older keys
+# This much is searched whatever its age, for callers that accept older keys.
+RECENT_MESSAGES = 250
+RECENT_BYTES = 16 * 2**20
 
 
 class _Room(Protocol):

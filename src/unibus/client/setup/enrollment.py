@@ -238,7 +238,8 @@ async def recover_profile(
     try:
         async with connect(None, key, profile=profile, state=profile.state_path, timeout=timeout) as client:
             context = client._context  # noqa: SLF001 - same package
-            user, directory = context.user, context.directory
+            user = context.user
+            directory = context.directory
             device = _free_device_name(directory, user) if device is None else check_device_name(device)
             if existing := directory.devices.get(identity.device):
                 if existing.user != user:

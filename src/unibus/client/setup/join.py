@@ -85,7 +85,8 @@ async def redeem_token(
     address = ",".join(map(format_url, api.nodes))
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
-            user, directory = client.user_id, client._context.directory  # noqa: SLF001 - same package
+            user = client.user_id
+            directory = client._context.directory  # noqa: SLF001 - same package
     except UnknownUserError:
         raise invite_error or UnknownUserError(
             "the server acknowledged the join, but does not list you as a user; tell the person who invited you"

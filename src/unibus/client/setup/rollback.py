@@ -159,11 +159,12 @@ async def _rotate(client: Client, log: RolledBackLog, revoked: Sequence[UndoneCh
     try:
         room = await client.room(str(log.room_id))
         recipients = {client.find_user(handle).id for handle in room.members | room.invited}
-        if names := {
-            f"{it.handle}/{it.device_name}" if it.device_name else it.handle
-            for it in removed
-            if it.user_id in recipients
-        }:
+        names = {
+            f"{change.handle}/{change.device_name}" if change.device_name else change.handle
+            for change in removed
+            if change.user_id in recipients
+        }
+        if names:
             return replace(log, not_rotated=f"{', '.join(sorted(names))} would get the new key: repeat the removal")
         await room.rotate()
     except UnibusError as error:

@@ -24,7 +24,8 @@ _HISTORY = {"shared": "everything, including all earlier messages and files", "s
 def parse_origin(text: str) -> URL:
     """Parse the address of a web interface or a push service."""
     with suppress(ValueError):
-        if (url := URL(text)).scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
+        url = URL(text)
+        if url.scheme == "https" and url.path_qs == "/" and not (url.user or url.fragment):
             return url.origin()
     raise InvalidInputError(f"invalid URL {text!r}: expected https://NAME or https://NAME:PORT, with no path")
 
@@ -66,7 +67,9 @@ async def create_link(
     if not await _has_joined(client.admin, token, expected=refusal is None):
         reason = refusal or "it answered, but did not join, so check the address"
         raise ConstraintError(f"{host} did not take {handle}: {reason}. Nobody was added: try again")
-    problems = [f"{host} joined but then failed, so check that the link opens: {refusal}"] if refusal else []
+    problems = []
+    if refusal:
+        problems.append(f"{host} joined but then failed, so check that the link opens: {refusal}")
     for room in rooms:
         try:
             await room.add(handle)

@@ -100,7 +100,8 @@ class AccessControl:
     @contextmanager
     def reserve(self, token: Token, load: int, *, waiting: bool = False) -> Iterator[None]:
         """Count `load` against the token's work in flight. Waits have their own limit, so they never block an alert."""
-        key, work = (token.name, waiting), "questions" if waiting else "requests, subscriptions or transfers"
+        key = (token.name, waiting)
+        work = "questions" if waiting else "requests, subscriptions or transfers"
         if self._load[key] + load > MAX_LOAD:
             raise _too_many(f"token {token.name!r} has too many {work} in flight", 1)
         self._load[key] += load

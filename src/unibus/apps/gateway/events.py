@@ -83,7 +83,8 @@ def describe_event(kind: str, topic: str, position: Position, at: float) -> Even
 
 def describe_content(body: str, headers: Mapping[str, str], content_type: str | None) -> Event:
     """Describe text and headers. Any member can set any header, so only those that clients can parse are copied."""
-    if headers.get(EVENT_HEADER) in {"message_clear", "message_delete"} and (series := headers.get("sequence-id")):
+    series = headers.get("sequence-id")
+    if series and headers.get(EVENT_HEADER) in {"message_clear", "message_delete"}:
         return {"event": headers[EVENT_HEADER], "sequence_id": series[:MAX_SEQUENCE_ID_LENGTH]}
     event: Event = {"message": strip_links(body, headers)}
     if content_type:

@@ -16,7 +16,9 @@ from unibus.apps.gateway.tokens import TOKEN_PREFIX, TokenStore
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 CHECK_INTERVAL = 5.0  # seconds
-LOG_RATE, LOG_BURST = 1 / 60, 5  # refusals per second, for each token and status
+# Refusals that are logged, for each token and status.
+LOG_RATE = 1 / 60  # per second
+LOG_BURST = 5
 _REASONS = ("bus-unreachable", "revoked", "room-lost", "other")
 _log = logging.getLogger(__name__)
 
@@ -39,10 +41,16 @@ class HealthMonitor:
         """Count and log an error response."""
         if status == 404 and request.method in {"GET", "HEAD"}:
             return  # clients probe for features, and no alert is lost
-        secret, token = read_secret(request), None
+        secret = read_secret(request)
+        token = None
         with suppress(UnibusError):  # the health check reports a damaged token file
             token = self._tokens.find(secret)
-        kind = "valid" if token else "unknown" if secret.startswith(TOKEN_PREFIX) else "none"
+        if token:
+            kind = "valid"
+        elif secret.startswith(TOKEN_PREFIX):
+            kind = "unknown"
+        else:
+            kind = "none"
         self._refused[kind] += 1
         name = repr(token.name) if token else kind
         if not self._log_limits.acquire_or_delay(f"{name} {status}", time.monotonic()):

@@ -70,7 +70,8 @@ class _Attempt:
 
 def _hash_draft(draft: Draft) -> str:
     """Identify a request for its retries. This is slow enough to be worth avoiding while nothing has failed."""
-    return hash_values(replace(draft, upload=None), draft.upload and (draft.upload.name, draft.upload.digest))
+    upload = (draft.upload.name, draft.upload.digest) if draft.upload else None
+    return hash_values(replace(draft, upload=None), upload)
 
 
 class Publisher:
@@ -104,7 +105,8 @@ class Publisher:
             lock.release()
 
     async def _publish(self, room: Room, draft: Draft, key: str, check_access: Callable[[], object]) -> PublishResult:
-        sender, upload = room.idempotent_sender(), draft.upload
+        sender = room.idempotent_sender()
+        upload = draft.upload
         depth = self._bus.bot_depths.get(draft.reply_to, 0) + 1 if draft.reply_to else 0
         if depth > MAX_BOT_DEPTH:  # a subscriber that answers everything would loop, even with itself
             raise ConstraintError(f"cut off a chain of {MAX_BOT_DEPTH} bot messages: do not answer events with bot")
@@ -113,7 +115,8 @@ class Publisher:
             attempt = _Attempt(key)
         try:
             may_be_stored = draft.key or attempt.failed_at  # otherwise the key is new
-            if may_be_stored and (position := await self._bus.call(sender.find(attempt.key))):
+            position = await self._bus.call(sender.find(attempt.key)) if may_be_stored else None
+            if position:
                 attachment = await self._compare(room, draft, position) if draft.key else attempt.attachment
             else:
                 if upload is not None and attempt.attachment is None:
@@ -135,11 +138,14 @@ class Publisher:
                     )
                 )
         except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
-            attempt.failed_at, self._failed[_hash_draft(draft)] = time.time(), attempt
+            attempt.failed_at = time.time()
+            self._failed[_hash_draft(draft)] = attempt
             raise
-        if attempt.failed_at and self._failed.get(request := _hash_draft(draft)) is attempt:
-            del self._failed[request]  # without a key, the next identical request is a new alert
-        elif not (draft.key or attempt.failed_at):
+        if attempt.failed_at:
+            request = _hash_draft(draft)
+            if self._failed.get(request) is attempt:
+                del self._failed[request]  # without a key, the next identical request is a new alert
+        elif not draft.key:
             sender.forget(key)  # no other request knows it
         return PublishResult(position, attachment)
 
@@ -147,7 +153,7 @@ class Publisher:
         """Check that the message at `position` is the draft's, unless it was deleted, and return its attachment."""
         for message in await self._bus.call(room.frame_messages(position)):
             if message.position == position:
-                status = message.alert and message.alert.status
+                status = message.alert.status if message.alert else None
                 stored = message.text, message.content_type, message.headers, status, message.reply_to
                 if stored != (draft.body, draft.content_type, draft.headers, draft.status, draft.reply_to):
                     raise ConstraintError("this Idempotency-Key was used for another message: send a new key")

@@ -52,7 +52,8 @@ class Token(BaseModel, frozen=True, extra="allow"):
         """Raise ForbiddenError if the token's user lacks this access, as of the last sync or announcement."""
         if self.user and client.devices.is_locked(self.user):  # the token may be on the stolen device
             raise ForbiddenError(f"token {self.name!r} is for {self.handle}, who is locked: ask an admin")
-        if self.user and not (room.may_read if access == "read" else room.may_write)(self.user):
+        has_access = room.may_read if access == "read" else room.may_write
+        if self.user and not has_access(self.user):
             raise ForbiddenError(
                 f"token {self.name!r} is for {self.handle}, who has no {access} access to {room.name!r}: "
                 "ask an owner of the room"

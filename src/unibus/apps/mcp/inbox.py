@@ -34,11 +34,14 @@ class Inbox:
         while True:
             self._readers |= {room: self._follow(room) for room in rooms if room not in self._readers}
             self.acknowledge()
-            await asyncio.wait([replaced, *(self._pending[it] for it in rooms)], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                [replaced, *(self._pending[room] for room in rooms)], return_when=asyncio.FIRST_COMPLETED
+            )
             if replaced.done():
                 return
             if room := next((room for room, task in self._pending.items() if task.done() and room in rooms), None):
-                if (task := self._pending.pop(room)).exception():
+                task = self._pending.pop(room)
+                if task.exception():
                     del self._readers[room]
                 yield task.result()
 
@@ -55,7 +58,8 @@ class Inbox:
         await asyncio.gather(*(reader.aclose() for reader in self._readers.values()))
 
     async def _follow(self, room: Room) -> AsyncGenerator[Message, None]:
-        start, on_rejected = self._starts.get(room.id, "start"), partial(warn, self.warnings)
+        start = self._starts.get(room.id, "start")
+        on_rejected = partial(warn, self.warnings)
         for durable in ("mcp-wait-for-message", None):
             try:
                 async with aclosing(room.messages(start, durable=durable, on_rejected=on_rejected)) as messages:

@@ -147,7 +147,8 @@ def excerpt(model: type[E], content: Content, offset: int, call: str, **fields: 
 def message_page(messages: Sequence[Message], warnings: list[str], room: str | None = None) -> MessageList:
     """Return the newest messages that fit, with all long ones cut to the same length. It consumes `warnings`."""
     texts = [message.text for message in messages]
-    shown, warnings[:] = warnings[:MAX_WARNINGS], warnings[MAX_WARNINGS:]
+    shown = warnings[:MAX_WARNINGS]
+    del warnings[:MAX_WARNINGS]
 
     def build(count: int, length: int) -> MessageList:
         first = len(messages) - count
@@ -192,12 +193,14 @@ def _preview(message: Message, text: str, length: int) -> StoredMessage:
 
 def outcome(decision: Decision) -> Outcome:
     """Return a decision, with as much of its answer as fits."""
-    reply, text = decision.reply, decision.question.text
+    reply = decision.reply
+    text = decision.question.text
     # The model orders its own choices, so the first could be "no".
-    status = "answered" if reply and decision.question.choices != ("approve", "deny") else decision.status
+    has_own_choices = decision.question.choices != ("approve", "deny")
+    status = "answered" if reply and has_own_choices else decision.status
 
     def build(length: int) -> Outcome:
-        answer = reply and _preview(reply, reply.text, length)
+        answer = _preview(reply, reply.text, length) if reply else None
         return Outcome(id=decision.id, approved=status == "approved", status=status, question=text, answer=answer)
 
     return _largest(build, 1, MAX_RESULT_BYTES)

@@ -103,14 +103,18 @@ class Tools:
         if after and not room:
             raise InvalidInputError("after is a position in one room: pass room too")
         session = await self._session()
-        names, warnings = {item: name for name, item in session.rooms.items()}, session.inbox.warnings
-        rooms = [session.find(room)] if room else [item for item in names if item.role] or list(names)
+        names = {item: name for name, item in session.rooms.items()}
+        warnings = session.inbox.warnings
+        if room:
+            rooms = [session.find(room)]
+        else:
+            joined = [item for item in names if item.role]
+            rooms = joined or list(names)
         self._prompt = None
-        stream = (
-            rooms[0].messages(after, on_rejected=partial(results.warn, warnings))
-            if after
-            else session.inbox.read(rooms)
-        )
+        if after:
+            stream = rooms[0].messages(after, on_rejected=partial(results.warn, warnings))
+        else:
+            stream = session.inbox.read(rooms)
         with suppress(TimeoutError):
             async with aclosing(stream) as messages, asyncio.timeout(timeout) as limit:
                 async for message in messages:
@@ -125,7 +129,8 @@ class Tools:
                             key = f"cutoff-{message.bot_chain}"[:64]  # once per chain
                             await message.reply(CUTOFF_NOTICE, idempotency_key=key, bot_depth=NOTICE_DEPTH)
                         return results.message_page([], warnings, names[target])
-                    self._messages[message.id], self._prompt = message, message if message.bot else None
+                    self._messages[message.id] = message
+                    self._prompt = message if message.bot else None
                     return results.message_page([message], warnings, names[target])
                 return results.message_page([], ["a newer wait has replaced this one: wait only once for each room"])
         await session.client.room(rooms[0].id)  # raises during an outage, which must not look like a quiet room
@@ -176,7 +181,8 @@ class Tools:
         which is urgent) or a `status` makes it an alert. Send "resolved" with the `sequence_id` of the one that fired.
         """
         session = await self._session()
-        target, content_type = session.find(room), MARKDOWN if markdown else None
+        target = session.find(room)
+        content_type = MARKDOWN if markdown else None
         alert = Alert(text, title=title, priority=priority or 3, sequence_id=sequence_id, status=status)
         data = alert if title or priority or sequence_id or status else text
         parent = self._messages.get(reply_to or "")
@@ -261,4 +267,6 @@ async def _fetch_topic(client: Client, room: Room) -> Content | None:
         return None
     *_, change = (item for item in await room.changes() if item.kind == "topic" and item.sequence <= sequence)
     author = next((user for user in client.admin.directory.users.values() if user.handle == change.actor), None)
-    return None if author is None else Content(handle=author.handle, sender=author.id, text=text)
+    if author is None:
+        return None
+    return Content(handle=author.handle, sender=author.id, text=text)

@@ -15,8 +15,11 @@ BACKUP_OVERDUE = range(26, 8 * 24)
 
 async def fetch_problems(client: Client) -> list[Notice]:
     """Return the problems of the bus, and of this machine's nightly backup. The client must be an admin's."""
-    directory, config = client.admin.directory, platformdirs.user_config_path()
-    scheduled = any(it.role == "backup" and it.id not in directory.revoked_users for it in directory.users.values())
+    directory = client.admin.directory
+    config = platformdirs.user_config_path()
+    scheduled = any(
+        user.role == "backup" and user.id not in directory.revoked_users for user in directory.users.values()
+    )
     # The unit writes this file. A node knows only that it has sent a backup, and not whether that was stored.
     failed = all(map(os.path.exists, [config / "unibus/backup-failed", config / "systemd/user/unibus-backup.timer"]))
     return find_problems(await client.admin.health(), scheduled=scheduled, failed=failed)
@@ -24,17 +27,22 @@ async def fetch_problems(client: Client) -> list[Notice]:
 
 def find_problems(nodes: list[NodeHealth], *, scheduled: bool = False, failed: bool = False) -> list[Notice]:
     """Return what is wrong with a bus's nodes and backups. An id stays the same for as long as its problem lasts."""
-    found = {"The nightly backup failed": "on its host, see journalctl --user -u unibus-backup"} if failed else {}
+    found = {}
+    if failed:
+        found["The nightly backup failed"] = "on its host, see journalctl --user -u unibus-backup"
     for node in nodes:
         if node.health is None:
             found[f"Cannot reach {node.url}"] = node.error.message if node.error else ""
         elif node.health.status != "ok":
             for reason in node.health.reasons or [node.health.status]:
-                title = f"{node.url} is {'low on disk space' if 'disk space' in reason else 'degraded'}"
+                condition = "low on disk space" if "disk space" in reason else "degraded"
+                title = f"{node.url} is {condition}"
                 found[title] = f"{found[title]}; {reason}" if title in found else reason
-    ages = [
-        it.time - it.last_backup for node in nodes if (it := node.health) and it.time and it.last_backup is not None
-    ]
+    ages = []
+    for node in nodes:
+        health = node.health
+        if health and health.time and health.last_backup is not None:
+            ages.append(health.time - health.last_backup)
     # A node that does not say may have sent the latest one.
     hours = int(min(ages, default=0) // 3600) if len(ages) == len(nodes) else 0
     if hours in BACKUP_OVERDUE or (scheduled and hours >= BACKUP_OVERDUE.stop):

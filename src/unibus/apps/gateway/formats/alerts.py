@@ -6,7 +6,7 @@ See https://prometheus.io/docs/alerting/latest/configuration/#webhook_config.
 import re
 from collections import Counter
 from dataclasses import replace
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, Field
 
@@ -84,13 +84,15 @@ def from_alerts(payload: dict[str, Any], firing_count: int = 0) -> Alert:
     if alerts:
         firing = [alert for alert in alerts if alert.status != "resolved"]
         names = ", ".join(dict.fromkeys(alert.name for alert in alerts))
+        status: Literal["firing", "resolved"] = "firing" if firing else "resolved"
+        label = f"FIRING:{firing_count or len(firing)}" if firing else "RESOLVED"
         notification = replace(
             notification,
-            title=f"[FIRING:{firing_count or len(firing)}] {names}" if firing else f"[RESOLVED] {names}",
+            title=f"[{label}] {names}",
             priority=max((alert.priority for alert in firing), default=QUIET),
-            tags=["firing" if firing else "resolved"],
-            sequence_id=group.key and hash_values(group.key)[:16],
-            status=("firing" if firing else "resolved") if group.key else None,
+            tags=[status],
+            sequence_id=hash_values(group.key)[:16] if group.key else "",
+            status=status if group.key else None,
         )
     if not (group.title or group.message):
         return notification
@@ -101,8 +103,10 @@ def from_alerts(payload: dict[str, Any], firing_count: int = 0) -> Alert:
         lines = [
             line for line in dict.fromkeys(lines) if (line.partition(": ")[2] or line) not in f"{title}\n{message}"
         ]
-    text, tags = join((message, join(lines)), "\n\n"), notification.tags
-    if group.key and (readings := list_fields({"": [getattr(alert, "values", None) for alert in alerts]})):
+    text = join((message, join(lines)), "\n\n")
+    tags = notification.tags
+    readings = list_fields({"": [getattr(alert, "values", None) for alert in alerts]}) if group.key else []
+    if readings:
         text = _READINGS.sub("", text).strip()  # unlike a new text, new tags keep an acknowledgement
         tags = [*tags, *(reading.replace(",", " ") for reading in readings[:_MAX_READINGS])]
     return replace(notification, title=title, text=text, tags=tags)
@@ -110,7 +114,8 @@ def from_alerts(payload: dict[str, Any], firing_count: int = 0) -> Alert:
 
 def summarize_alerts(body: bytes) -> Alert:
     """Count the alerts of a group that is too large to parse. Both senders begin each with its status and labels."""
-    text, checksum = body.decode(errors="replace"), 0
+    text = body.decode(errors="replace")
+    checksum = 0
     counts: Counter[tuple[str, str]] = Counter()  # by status, and the labels that are shown
     for start in _ALERT_START.finditer(text):
         counts[start[1], ",".join(member[0] for member in _MEMBER.finditer(start[0]))] += 1

@@ -34,7 +34,9 @@ def from_gotify(request: GotifyMessage) -> Alert:
         link=click,
         content_type=MARKDOWN if content_type == MARKDOWN else None,
     )
-    return alert if request.priority is None else replace(alert, priority=1 + bisect(_PRIORITY_STEPS, request.priority))
+    if request.priority is None:
+        return alert
+    return replace(alert, priority=1 + bisect(_PRIORITY_STEPS, request.priority))
 
 
 def _take(extras: Mapping[str, Any], *path: str) -> str:

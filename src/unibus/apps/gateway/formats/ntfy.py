@@ -178,12 +178,17 @@ def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
         content_type=MARKDOWN if is_true(options.get("markdown", "")) else base.content_type,
     )
     alert = _apply_series(options, alert, notes)
-    if (reply_to := options.get("reply_to")) and re.fullmatch(r"[0-9a-f]{40}-(0|[1-9][0-9]{0,5})", reply_to):
+    reply_to = options.get("reply_to")
+    if reply_to and re.fullmatch(r"[0-9a-f]{40}-(0|[1-9][0-9]{0,5})", reply_to):
         alert = Reply(**asdict(alert), reply_to=reply_to)
     elif reply_to:
         notes.append(alerts.describe_ignored("reply_to (not a message_id)", reply_to))
-    text = join((title and base.title, base.text, options.get("message"), click and base.link, *notes))
-    return replace(alert, text=text or (f"Resolved: {alert.sequence_id}" if alert.status == "resolved" else ""))
+    replaced_title = base.title if title else ""
+    replaced_link = base.link if click else ""
+    text = join((replaced_title, base.text, options.get("message"), replaced_link, *notes))
+    if not text and alert.status == "resolved":
+        text = f"Resolved: {alert.sequence_id}"
+    return replace(alert, text=text)
 
 
 def _apply_series(options: Mapping[str, str], alert: Alert, notes: list[str]) -> Alert:
@@ -200,9 +205,11 @@ def _apply_series(options: Mapping[str, str], alert: Alert, notes: list[str]) ->
 
 def to_message(alert: Alert) -> tuple[str, dict[str, str]]:
     """Return the payload and headers. The payload repeats a shortened title and the links, for readers of text only."""
-    headers, long_title = alert.headers, ""
+    headers = alert.headers
+    long_title = ""
     if len(alert.title) > MAX_TITLE_LENGTH:
-        headers["title"], long_title = shorten(alert.title, MAX_TITLE_LENGTH), alert.title
+        headers["title"] = shorten(alert.title, MAX_TITLE_LENGTH)
+        long_title = alert.title
     notes = alerts.fit_headers(headers)
     return join((long_title, join((alert.text, *notes)), alerts.list_links(headers)), "\n\n"), headers
 

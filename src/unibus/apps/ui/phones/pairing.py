@@ -16,7 +16,8 @@ from unibus.apps.ui.launch import new_secret
 from unibus.apps.ui.phones.webpush import Subscription
 from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError, NotFoundError
 
-CODE_LIFETIME, RESET_LIFETIME = 600, 86400  # seconds
+CODE_LIFETIME = 600  # seconds
+RESET_LIFETIME = 86400  # seconds
 MAX_HOSTED_BROWSERS = 5
 MAX_NAME_LENGTH = 64
 _CODE_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's base 32; twelve characters have 60 bits
@@ -115,7 +116,8 @@ class Pairings:
         """Use up a code and return a session token, or None if the code is not valid."""
         if (browser := self.find_code(code)) is None:
             return None
-        self.update(browser.id, code=None, token=hash_secret(token := new_secret()), used_at=time.time())
+        token = new_secret()
+        self.update(browser.id, code=None, token=hash_secret(token), used_at=time.time())
         return token
 
     def find(self, token: str) -> Browser | None:
@@ -162,11 +164,13 @@ class HostedPairings(Pairings):
             with self._file.edit() as content:
                 content.handle = handle
                 if not handle:
-                    content.browsers, content.invited = {}, False
+                    content.browsers = {}
+                    content.invited = False
 
     def redeem_invite(self) -> str | None:
         """Return a session token in place of any earlier one, whose response may be lost, or None if it is too late."""
-        key, token = secrets.token_hex(8), new_secret()
+        key = secrets.token_hex(8)
+        token = new_secret()
         browser = Browser(id=key, name="Browser 1", code=None, code_expires_at=time.time(), token=hash_secret(token))
         with self._file.edit() as content:
             if not content.invited:
@@ -187,7 +191,8 @@ class HostedPairings(Pairings):
     def reset(self) -> tuple[str, str]:
         """Unpair all browsers, cancel all codes and the invite link, and return a new code and its link."""
         with self._file.edit() as content:
-            content.browsers, content.invited = {}, False
+            content.browsers = {}
+            content.invited = False
             content.last_reset = secrets.token_hex(8)
             return _add_code(content, "Browser 1", RESET_LIFETIME)
 
@@ -210,7 +215,8 @@ def hosted_profiles(owner: Profile) -> list[Profile]:
 def _add_code(content: _Content, name: str, lifetime: float) -> tuple[str, str]:
     if not content.origin:
         raise NotFoundError("this profile serves no phones yet: start unibus ui --public-url https://NAME")
-    code, key = "".join(secrets.choice(_CODE_ALPHABET) for _ in range(12)), secrets.token_hex(8)
+    code = "".join(secrets.choice(_CODE_ALPHABET) for _ in range(12))
+    key = secrets.token_hex(8)
     content.browsers[key] = Browser(id=key, name=name, code=hash_secret(code), code_expires_at=time.time() + lifetime)
     code = f"{code[:4]}-{code[4:8]}-{code[8:]}"
     return code, f"{content.origin}/#code={code}"

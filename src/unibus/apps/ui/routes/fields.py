@@ -13,7 +13,10 @@ _TOKEN = re.compile(r"unibus(?:-link)?\d+\.[\w.-]+(?:[\s>]+(?![A-Z]?[a-z]+\.*(?!
 
 def _add_scheme(text: str) -> str:
     text = text.strip()
-    return text if "://" in text or not text else f"{'http' if _LOOPBACK.match(text) else 'https'}://{text}"
+    if not text or "://" in text:
+        return text
+    scheme = "http" if _LOOPBACK.match(text) else "https"
+    return f"{scheme}://{text}"
 
 
 def _find_token(text: str) -> str:

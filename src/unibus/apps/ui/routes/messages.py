@@ -97,7 +97,8 @@ async def _list_waiting(call: Call) -> AttentionView:
     starts = filter(None, (feed.items.state.searched_since for feed in feeds))
     since = max((start.timestamp() for start in starts), default=None)
     listed = choose_listed(items, MAX_LISTED)
-    states, messages = state_views(listed), [item.message for item in listed]
+    states = state_views(listed)
+    messages = [item.message for item in listed]
     return AttentionView(messages=await _render(call, messages), states=states, gaps=gaps, since=since)
 
 

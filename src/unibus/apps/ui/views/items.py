@@ -88,9 +88,10 @@ def _question_view(state: QuestionState) -> QuestionStateView:
 def _alert_view(state: AlertState) -> AlertStateView:
     end = state.resolution
     reply = end or state.acknowledgement
+    is_from_sender = reply is not None and OpenItems.series_of(reply) == OpenItems.series_of(state.message)
     return AlertStateView(
         open=state.is_open,
-        handle=reply.handle if reply and OpenItems.series_of(reply) != OpenItems.series_of(state.message) else None,
+        handle=reply.handle if reply and not is_from_sender else None,
         since=state.first.sent_at.timestamp(),
         until=end.sent_at.timestamp() if end else None,
         id=state.message.id,

@@ -150,7 +150,9 @@ def summarize(message: Message) -> str:
 
 def source_label(message: Message) -> str | None:
     """Return what to show beside the verified sender of a relayed message."""
-    return None if message.source is None else reveal(message.source).strip() or "unknown source"
+    if message.source is None:
+        return None
+    return reveal(message.source).strip() or "unknown source"
 
 
 def expanded_view(data: bytes, content_type: str | None, *, literal: bool = False) -> BodyView:
@@ -176,7 +178,8 @@ def is_incoming(message: Message, user: str) -> bool:
 
 def asks_user(message: Message, user: str) -> bool:
     """Return whether a message is a question that `user` may answer."""
-    return (question := message.question) is not None and user in question.approvers
+    question = message.question
+    return question is not None and user in question.approvers
 
 
 def mentions_user(message: Message, handle: str) -> bool:
@@ -200,7 +203,9 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
         body = Body(f'<p class="{style}">{html.escape(reveal_question(question.text))}</p>', complete=True)
     else:
         text = message.data.decode(errors="surrogateescape")
-        data = (strip_links(text, message.headers) if alert else text).encode(errors="surrogateescape")
+        if alert:
+            text = strip_links(text, message.headers)
+        data = text.encode(errors="surrogateescape")
         body = render_body(data, message.content_type, literal=literal)
     directory = client.admin.directory
     return MessageView(
@@ -254,7 +259,10 @@ def _attachment_view(file: Attachment) -> AttachmentView:
 
 def _alert_view(message: Message) -> AlertView | None:
     headers = message.headers
-    if (alert := message.alert or (Alert("") if headers.get("sequence-id") else None)) is None:
+    alert = message.alert
+    if alert is None and headers.get("sequence-id"):
+        alert = Alert("")
+    if alert is None:
         return None
     links = [("Open", headers.get("click")), (alert.filename or "File", headers.get("attach"))]
     actions = [(label, url) for label, url in links if url]

@@ -66,7 +66,9 @@ def user_views(client: Client, verified: set[str]) -> list[UserView]:
 
 def label_user(user: User) -> str:
     """Return a user's handle, with the web host that can act as them."""
-    return f"{user.handle} (hosted by {user.host.removeprefix('https://')})" if user.host else user.handle
+    if not user.host:
+        return user.handle
+    return f"{user.handle} (hosted by {user.host.removeprefix('https://')})"
 
 
 def invite_view(invite: Invite) -> InviteView:

@@ -61,7 +61,8 @@ def retention_view(room: Room) -> RetentionView:
 
 def room_details_view(room: Room, users: list[UserView]) -> RoomDetailsView:
     """Describe a room, given all users of the bus."""
-    roles, invited = room.members, room.invited
+    roles = room.members
+    invited = room.invited
     active = [user for user in users if not user.revoked and user.role != "backup"]
     return RoomDetailsView(
         members=[_with_role(user, roles[user.handle]) for user in active if user.handle in roles],
@@ -85,7 +86,8 @@ def change_views(room: Room, changes: list[RoomChange], directory: DirectorySnap
     entries += [(at.timestamp(), f"{handle} was revoked from the bus") for handle, at in room.revoked_members.items()]
     former_hosts = room.former_hosts
     for user in directory.users.values():
-        host, moved_at = former_hosts.get(user.handle), directory.devices[user.id].revoked_at
+        host = former_hosts.get(user.handle)
+        moved_at = directory.devices[user.id].revoked_at
         if host and moved_at and not user.host and user.id not in directory.revoked_users:
             entries.append((moved_at.timestamp(), _MOVED.format(user.handle, host.removeprefix("https://"))))
     entries.sort(key=lambda entry: entry[0])

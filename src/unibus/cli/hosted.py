@@ -28,7 +28,8 @@ def command() -> None:
 @pass_cli
 def list_users(cli: CliContext) -> None:
     """List the hosted users."""
-    values, rows = [], []
+    values = []
+    rows = []
     for profile, pairings in sorted(_open_users(cli), key=lambda user: user[1].handle):
         paired = [browser for browser in pairings.browsers().values() if browser.token]
         used_at = max((browser.used_at or 0 for browser in paired), default=0)
@@ -86,7 +87,8 @@ def _open_users(cli: CliContext) -> "Iterator[tuple[Profile, HostedPairings]]":
 
     for profile in hosted_profiles(cli.profile):
         try:
-            if (pairings := HostedPairings(profile)).handle:
+            pairings = HostedPairings(profile)
+            if pairings.handle:
                 yield profile, pairings
         except UnibusError as error:
             print_note(error.message)

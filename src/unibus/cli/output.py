@@ -127,7 +127,8 @@ def print_qr(text: str) -> None:
 
 def describe_hosts(room: "Room") -> list[str]:
     """Say which web hosts can read a room, or its earlier messages."""
-    current, lines = room.hosts, []
+    current = room.hosts
+    lines = []
     for host in dict.fromkeys(current.values()):
         handles = ", ".join(handle for handle in current if current[handle] == host)
         lines.append(f"readable by {host}, which can also write and answer as {handles}")

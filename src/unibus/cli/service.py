@@ -426,7 +426,8 @@ def _print_status(cli: CliContext, manager: "ServiceManager", services: Sequence
             notes.append(f"{service.name}: {'run unibus service upgrade' if state == 'outdated' else detail}")
         listener = re.match(r"(https?) ([^,]+)", unit.status) if service.kind == "node" else None
         address = f"https://{service.domain}" if service.domain else listener and f"{listener[1]}://{listener[2]}"
-        directories, release = _state_directories(manager, service), manager.find_release(unit)
+        directories = _state_directories(manager, service)
+        release = manager.find_release(unit)
         value = {"name": service.name, "kind": service.kind, "unit": service.enabled_unit, "state": state}
         values.append({**value, "release": release, "address": address, "state_directories": directories})
         short = ", ".join(re.sub(f"^{re.escape(str(Path.home()))}/", "~/", path) for path in directories)

@@ -232,10 +232,13 @@ async def _open(
 
     account = Account.load(cli.profile_name, cli.overrides)
     instance = Instance.of(cli.profile_name, cli.overrides)
-    last_port, link, stopped = instance.port, await instance.find(), asyncio.Event()
+    last_port = instance.port
+    link = await instance.find()
+    stopped = asyncio.Event()
     # After an upgrade it would serve the new scripts with its old code, unless it is a service with its own release.
     if link and instance.is_outdated and not (Path.home() / ".config/systemd/user/unibus-ui.service").exists():
-        if not public and (own := account.profile) and (Pairings(own).browsers() or hosted_profiles(own)):
+        own = None if public else account.profile
+        if own and (Pairings(own).browsers() or hosted_profiles(own)):
             raise StartupError("another version is running: run unibus ui --stop, then start it with your --public-url")
         await instance.stop()
         print_note("stopped the interface of another version")

@@ -184,8 +184,10 @@ def up(
     print_warnings(cluster.warnings)
     runner = ClusterRunner(base, cluster, remote.Ssh(ssh_config), yes, on_step, _print_progress, timeout)
     check_has_secrets(base, runner.fetch_facts())
-    report("certificates", "issued" if renew_due_certs(base, now=time.time(), random=os.urandom) else "up to date")
-    report("settings", "generated" if generate_settings(base, new_secret=False, random=os.urandom) else "up to date")
+    issued = renew_due_certs(base, now=time.time(), random=os.urandom)
+    report("certificates", "issued" if issued else "up to date")
+    generated = generate_settings(base, new_secret=False, random=os.urandom)
+    report("settings", "generated" if generated else "up to date")
     report("bundle", _build_bundle(base))
     with lock_directory(base, base / layout.SECRETS):
         converge(runner, remote.desired_state(base, cluster), allow_downtime=allow_downtime)
@@ -233,7 +235,8 @@ def _finish_up(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> N
     from unibus.deploy.layout import CLIENT_CA
     from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
 
-    cluster, health = runner.cluster, runner.fetch_health()
+    cluster = runner.cluster
+    health = runner.fetch_health()
     reports = [
         NodeReport(cluster.url(cluster.node(name)), state.report, "; ".join(state.reasons))
         for name, state in health.items()
@@ -241,7 +244,8 @@ def _finish_up(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> N
     faults = find_faults(reports)
     cli.print_result({"subject": "posture", "faults": faults}, "", *format_table(HEADER, map(format_row, reports)))
     print_warnings(tuple(faults))
-    url, ca = ",".join(report.url for report in reports), runner.base / CLIENT_CA.certificate
+    url = ",".join(report.url for report in reports)
+    ca = runner.base / CLIENT_CA.certificate
     initialized = any(report.health and report.health.initialized for report in reports)
     if admin is not None and initialized:
         save = f"unibus --url {shell_quote(url)} --ca {shell_quote(ca)} profile save default"

@@ -58,6 +58,7 @@ def format_entry(entry: "AuditEntry", directory: "DirectorySnapshot") -> str:
 
 def _name(directory: "DirectorySnapshot", key: str, device_name: object) -> str:
     if key not in directory.users and (device := directory.devices.get(key)):
-        key, device_name = device.user_id, device.name
+        key = device.user_id
+        device_name = device.name
     handle = directory.users[key].handle if key in directory.users else key[:12] + "…"
-    return handle + (f"/{device_name}" if device_name else "")
+    return f"{handle}/{device_name}" if device_name else handle

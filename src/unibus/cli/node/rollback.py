@@ -36,7 +36,8 @@ def accept(cli: CliContext, *, yes: bool) -> None:
     """
     from unibus.apps.ui.phones.pairing import hosted_profiles
 
-    confirm, failure = _Confirmation(cli, yes=yes), None
+    confirm = _Confirmation(cli, yes=yes)
+    failure = None
     accepted = run(unibus.profiles.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
     for profile in hosted_profiles(cli.profile):
         try:
@@ -64,7 +65,8 @@ class _Confirmation:
     def __init__(self, cli: CliContext, *, yes: bool) -> None:
         self.shown: list[RolledBackLog] = []
         self.declined = False
-        self._json, self._yes = cli.json, yes
+        self._json = cli.json
+        self._yes = yes
 
     async def __call__(self, logs: "Sequence[RolledBackLog]") -> bool:
         known = {(log.room_id, log.undone, log.could_return) for log in self.shown}

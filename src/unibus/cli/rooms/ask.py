@@ -67,7 +67,10 @@ def command(
 
     async def ask() -> "unibus.Decision":
         async with cli.connect() as client:
-            target, labels = await open_room(client, room), () if free else choices or ("approve", "deny")
+            target = await open_room(client, room)
+            labels = choices or ("approve", "deny")
+            if free:
+                labels = ()
             if sys.stderr.isatty():
                 print_note(f"waiting for an answer for up to {format_duration(timeout)}")
             return await target.ask(question, approvers, choices=labels, timeout=timeout, allow_self=allow_self)
@@ -76,9 +79,12 @@ def command(
     if cli.json:
         print_json(_to_json(decision))
     elif decision.answer is None:
-        print_note(f"no answer: the question {'expired' if decision.status == 'expired' else 'was withdrawn'}")
+        outcome = "expired" if decision.status == "expired" else "was withdrawn"
+        print_note(f"no answer: the question {outcome}")
+    elif sys.stdout.isatty():
+        print_line("\n".join(map(sanitize, decision.answer.split("\n"))))
     else:
-        print_line("\n".join(map(sanitize, decision.answer.split("\n"))) if sys.stdout.isatty() else decision.answer)
+        print_line(decision.answer)
     if decision.status not in {"approved", "answered"}:
         raise click.exceptions.Exit(FAILED_STATUS if decision.status == "refused" else TIMEOUT_STATUS)
 
@@ -90,7 +96,7 @@ def _to_json(decision: "unibus.Decision") -> dict[str, object]:
         "question": decision.question.text,
         "status": decision.status,
         "answer": decision.answer,
-        "handle": reply and reply.handle,
-        "sender": reply and reply.sender_id,
-        "answered_at": reply and reply.sent_at.isoformat(),
+        "handle": reply.handle if reply else None,
+        "sender": reply.sender_id if reply else None,
+        "answered_at": reply.sent_at.isoformat() if reply else None,
     }

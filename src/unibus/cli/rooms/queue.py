@@ -111,7 +111,8 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     values, rows = list[object](), list[tuple[str, ...]]()
 
     async def count_jobs(client: "Client") -> None:
-        target, trusted = await client.room(room), workers or [client.user.handle]
+        target = await client.room(room)
+        trusted = workers or [client.user.handle]
         for name, handles in (await target.queues()).items():
             counts: dict[str, int | None] = dict.fromkeys(STATES)
             with suppress(NotFoundError):
@@ -215,7 +216,8 @@ async def _find_jobs(
     room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
 ) -> "tuple[Queue, list[Job]]":
     """Return the queue and its "failed" or "unfinished" jobs at `positions`, or all of them if none are given."""
-    group, wanted = room.queue(queue, workers=workers), set(map(unibus.Position.parse, positions))
+    group = room.queue(queue, workers=workers)
+    wanted = set(map(unibus.Position.parse, positions))
     jobs = [
         job
         async for job in group.jobs()

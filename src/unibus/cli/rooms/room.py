@@ -233,7 +233,9 @@ def accept(cli: CliContext, room: str, inviter: str | None) -> None:
         return target, next((item.inviter for item in matches if item.room_id == target.id), None)
 
     target, invited_by = cli.run_with_client(run)
-    text = f"joined {sanitize(target.name)}" + (f", invited by {invited_by}" if invited_by else "")
+    text = f"joined {sanitize(target.name)}"
+    if invited_by:
+        text += f", invited by {invited_by}"
     cli.print_result({"room": target.id, "name": target.name, "inviter": invited_by}, text)
 
 
@@ -291,9 +293,10 @@ def topic(cli: CliContext, room: str, text: str | None) -> None:
     """
     if text is None:
         current = cli.run_in_room(room, lambda target: target.topic())
-        cli.print_result({"room": room, "topic": current}, *([current] if current else []))
+        lines = [current] if current else []
+        cli.print_result({"room": room, "topic": current}, *lines)
     else:
-        done = f"{'set' if text else 'cleared'} the topic of {room}"
+        done = f"set the topic of {room}" if text else f"cleared the topic of {room}"
         _apply_change(cli, room, lambda target: target.set_topic(text), done, topic=text)
 
 
@@ -338,9 +341,12 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> Non
 
 def describe_retention(seconds: int | None, size: int | None) -> str:
     """Describe retention limits in words."""
-    age = [f"messages and files of the last {format_duration(seconds)}"] if seconds else []
-    limits = ", ".join([*age, *([f"messages up to {format_size(size)}"] if size else [])])
-    return limits or "all messages"
+    limits = []
+    if seconds:
+        limits.append(f"messages and files of the last {format_duration(seconds)}")
+    if size:
+        limits.append(f"messages up to {format_size(size)}")
+    return ", ".join(limits) or "all messages"
 
 
 @command.command("archive")

@@ -18,7 +18,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Unpack
+from typing import TYPE_CHECKING, Literal, Unpack
 
 import click
 
@@ -108,11 +108,11 @@ def command(  # noqa: C901 - a branch for each option
     tags = tuple(",".join(tags).split(","))  # one --tag can hold several
     alert = Alert("", title=title or "", tags=tags, sequence_id=firing or resolved or "")
     headers, notes = _alert_headers(alert, priority, link, quiet=bool(resolved))
-    if not (text or whole or file) and (resolved or ((title or firing) and _has_no_input())):
-        text = (f"Resolved: {resolved}" if resolved else "" if title else f"Firing: {firing}",)
+    if not (text or whole or file):
+        text = _default_text(title, firing, resolved)
     options: SendOptions = {
         "headers": headers,
-        "status": "firing" if firing else "resolved" if resolved else None,
+        "status": _alert_status(firing, resolved),
         "content_type": "text/markdown" if markdown else None,
         "reply_to": reply_to,
     }
@@ -190,6 +190,21 @@ async def open_room(client: "Client", name: str) -> "Room":
     return room
 
 
+def _default_text(title: str | None, firing: str | None, resolved: str | None) -> tuple[str, ...]:
+    """Return the TEXT of an alert that was given none, or no arguments if standard input is to be read."""
+    if resolved:
+        return (f"Resolved: {resolved}",)
+    if not (title or firing) or not _has_no_input():
+        return ()
+    return ("",) if title else (f"Firing: {firing}",)
+
+
+def _alert_status(firing: str | None, resolved: str | None) -> Literal["firing", "resolved"] | None:
+    if firing:
+        return "firing"
+    return "resolved" if resolved else None
+
+
 def _alert_headers(
     alert: Alert, priorities: tuple[str, ...], link: str | None, *, quiet: bool
 ) -> tuple[dict[str, str], list[str]]:
@@ -224,7 +239,8 @@ def _has_no_input() -> bool:
             parent = (leader / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
             is_cron = Path(f"/proc/{parent}/comm").read_bytes().strip() in {b"cron", b"crond"}
             if is_cron and os.path.samestat(os.fstat(0), (leader / "fd/0").stat()):
-                (poller := select.poll()).register(0, select.POLLIN)
+                poller = select.poll()
+                poller.register(0, select.POLLIN)
                 return not poller.poll()[0][1] & select.POLLIN
     return False
 

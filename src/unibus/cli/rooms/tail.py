@@ -122,9 +122,11 @@ def command(
     printer = _Printer(selection, as_json=cli.json, with_position=positions and not signals)
 
     async def print_room(client: "Client", start: "StartPosition", target: "Room") -> None:
-        prefix, printed_count = selection.prefix(target), 0
+        prefix = selection.prefix(target)
+        printed_count = 0
         printer.note_new_hosts(target)
-        on_rejected, on_rollback = partial(_report_rejected, prefix), None if no_follow else _report_rollback
+        on_rejected = partial(_report_rejected, prefix)
+        on_rollback = None if no_follow else _report_rollback
         stream: AsyncGenerator[Message | Signal, None]
         if signals:
             _facade.ignore_requests(target)
@@ -177,7 +179,8 @@ class _RoomSelection:
         self.failed: set[str] = set()
 
     async def open(self, client: "Client") -> None:
-        self.names, self.failed = {}, set()
+        self.names = {}
+        self.failed = set()
         for name in self._requested:
             with self.isolate(name):
                 self.names[await client.room(name)] = name
@@ -219,7 +222,8 @@ async def _read_rooms(
     follow: bool,
 ) -> None:
     """Connect, and run `print_room` for each room: all at once if following, and otherwise in turn."""
-    started, attempts = datetime.now(UTC), 0
+    started = datetime.now(UTC)
+    attempts = 0
     start = "now" if since is None else parse_since(since, started)
     if selection.is_several and isinstance(start, unibus.Position):
         raise click.UsageError("a position belongs to one room: give --since a time, or use --durable")
@@ -237,8 +241,12 @@ async def _read_rooms(
             await print_room(client, start, room)
 
     async with AsyncExitStack() as stack:
-        client = await (unibus.retry_outages(connect) if follow else connect())
-        start = started if attempts > 1 and start == "now" else start  # others may have reached the bus first
+        if follow:
+            client = await unibus.retry_outages(connect)
+        else:
+            client = await connect()
+        if attempts > 1 and start == "now":  # others may have reached the bus first
+            start = started
         stack.push_async_callback(cancel_tasks, asyncio.create_task(printer.watch_changes()))
         await for_each(read, selection.names, len(selection.names) if follow else 1)
     if selection.failed:
@@ -287,7 +295,9 @@ class _Printer:
     """Prints messages, and a notice when a printed one is deleted or a web host can read the room."""
 
     def __init__(self, selection: _RoomSelection, *, as_json: bool, with_position: bool) -> None:
-        self._selection, self._as_json, self._with_position = selection, as_json, with_position
+        self._selection = selection
+        self._as_json = as_json
+        self._with_position = with_position
         self._day = datetime.now().astimezone().date()
         self._printed: dict[Room, deque[tuple[str, str, Position]]]
         self._printed = defaultdict(lambda: deque(maxlen=WATCHED_MESSAGES))
@@ -295,17 +305,21 @@ class _Printer:
         self._hosts: dict[Room, list[str]] = {}
 
     def note_new_hosts(self, room: "Room") -> None:
-        known, self._hosts[room] = self._hosts.get(room), describe_hosts(room)
+        known = self._hosts.get(room)
+        self._hosts[room] = describe_hosts(room)
         if self._hosts[room] != known:
             note_hosts(room)
 
     async def print(self, client: "Client", room: "Room", message: "Message | Signal") -> None:
-        if not self._as_json and (day := local_time(message.sent_at.timestamp()).date()) != self._day:
-            self._day = day
-            print_line(str(day))
+        if not self._as_json:
+            day = local_time(message.sent_at.timestamp()).date()
+            if day != self._day:
+                self._day = day
+                print_line(str(day))
         name = self._selection.names[room]
         # Unquoted, a name with spaces could pass for another room and a sender.
-        origin = (room, shell_quote(name).ljust(self._selection.width)) if self._selection.is_several else None
+        column = shell_quote(name).ljust(self._selection.width)
+        origin = (room, column) if self._selection.is_several else None
         revoked = isinstance(message, unibus.Message) and message.device_revoked
         print_message(message, as_json=self._as_json, with_position=self._with_position, revoked=revoked, room=origin)
         if isinstance(message, unibus.Message):
@@ -315,7 +329,8 @@ class _Printer:
 
     async def _is_open(self, room: "Room", message: "Message", question: "unibus.Question") -> bool:
         """Look ahead once for each room, because an old question's answer is printed only later."""
-        if question.deadline <= (now := datetime.now(UTC)):
+        now = datetime.now(UTC)
+        if question.deadline <= now:
             return False
         if room not in self._items:
             try:
@@ -333,9 +348,11 @@ class _Printer:
             for room in self._hosts:
                 if seen.get(room) == room.change_count:
                     continue
-                seen[room], hides = room.change_count, partial(_facade.is_deleted, room)
+                seen[room] = room.change_count
+                hides = partial(_facade.is_deleted, room)
                 self.note_new_hosts(room)
-                for sender, message_id, position in (printed := self._printed[room]):
+                printed = self._printed[room]
+                for sender, message_id, position in printed:
                     if hides(sender, message_id):
                         print_note(f"{self._selection.prefix(room)}message {position} was deleted")
                 self._printed[room] = deque((item for item in printed if not hides(*item[:2])), WATCHED_MESSAGES)
@@ -350,64 +367,85 @@ def print_message(
     room: "tuple[Room, str] | None" = None,
 ) -> None:
     """Print a message or signal. `revoked` means that its device is revoked now. `room` comes with its column."""
-    position, content_type, reply_to, attachment, headers, source, question = (  # signals have none of these
-        getattr(message, name, None)
-        for name in ("position", "content_type", "reply_to", "attachment", "headers", "source", "question")
-    )
+    if as_json:
+        print_json(_to_json(message, revoked=revoked, room=room[0] if room else None))
+    else:
+        _print_text(message, with_position=with_position, revoked=revoked, room_column=room[1] if room else None)
+
+
+def _print_text(message: "Message | Signal", *, with_position: bool, revoked: bool, room_column: str | None) -> None:
+    # Signals have none of these attributes.
+    position = getattr(message, "position", None)
+    attachment = getattr(message, "attachment", None)
+    headers = getattr(message, "headers", None) or {}
+    source = getattr(message, "source", None)
+    question = getattr(message, "question", None)
     alert: unibus.Alert | None = getattr(message, "alert", None)
-    if not as_json:
-        title, link, priority = (alert.title, alert.link, alert.priority) if alert else ("", "", 3)
-        time = f"{position!s:<8}  " if with_position else ""
-        time += f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
-        time += f"  {room[1]}" if room else ""
-        sender = f"{message.handle} (revoked device)" if revoked else message.handle
-        parts = [
-            message.text,
-            "" if (headers or {}).get("click", "") in message.text else link,  # the gateway puts it in the text
-            attachment and f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]",
-        ]
-        if question:  # as on a card: all of the text, and nothing that could pass as a part of it
-            title = ""
-            parts = [reveal_question(message.text)]
-        elif alert and alert.status:
-            title = join((f"[{alert.status}]", title), " ")
-        if source and title:  # among the sender's words, because it is only that
-            title = f"[{source}] {title}"
-        elif source:
-            parts[0] = f"[{source}] {parts[0]}"
-        if sys.stdout.isatty():
-            print_columns(time, priority, sender, title, join(parts))
-        else:
-            print_line(f"{time}  {sender}  {sanitize(join([title and f'{title}:', *parts], ' '))}")
-        return
+
+    time = f"{local_time(message.sent_at.timestamp()):%H:%M:%S}"
+    if with_position:
+        time = f"{position!s:<8}  {time}"
+    if room_column is not None:
+        time += f"  {room_column}"
+    sender = f"{message.handle} (revoked device)" if revoked else message.handle
+    title = alert.title if alert else ""
+    priority = alert.priority if alert else 3
+    parts = [message.text]
+    if alert and headers.get("click", "") not in message.text:  # the gateway puts the link in the text
+        parts.append(alert.link)
+    if attachment:
+        parts.append(f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]")
+    if question:  # as on a card: all of the text, and nothing that could pass as a part of it
+        title = ""
+        parts = [reveal_question(message.text)]
+    elif alert and alert.status:
+        title = join((f"[{alert.status}]", title), " ")
+    if source and title:  # among the sender's words, because it is only that
+        title = f"[{source}] {title}"
+    elif source:
+        parts[0] = f"[{source}] {parts[0]}"
+    if sys.stdout.isatty():
+        print_columns(time, priority, sender, title, join(parts))
+    else:
+        heading = f"{title}:" if title else ""
+        print_line(f"{time}  {sender}  {sanitize(join([heading, *parts], ' '))}")
+
+
+def _to_json(message: "Message | Signal", *, revoked: bool, room: "Room | None") -> dict[str, object]:
+    # Signals lack the attributes that are read with `getattr`.
+    position = getattr(message, "position", None)
+    attachment = getattr(message, "attachment", None)
+    question = getattr(message, "question", None)
+    alert: unibus.Alert | None = getattr(message, "alert", None)
     optional = {
         "id": getattr(message, "id", None),
-        "content_type": content_type,
-        "reply_to": reply_to,
-        "attachment": attachment and attachment.model_dump(),
-        "headers": headers,
+        "content_type": getattr(message, "content_type", None),
+        "reply_to": getattr(message, "reply_to", None),
+        "attachment": attachment.model_dump() if attachment else None,
+        "headers": getattr(message, "headers", None),
         "bot": getattr(message, "bot", None),
         "revoked": revoked,
-        "source": source,
-        "status": alert and alert.status,
-        "question": question and asdict(question) | {"deadline": question.deadline.isoformat()},
+        "source": getattr(message, "source", None),
+        "status": alert.status if alert else None,
     }
-    print_json(
-        {
-            **({"room": room[0].name, "room_id": room[0].id} if room else {}),
-            "position": position and str(position),
-            "sent_at": message.sent_at.isoformat(),
-            "handle": message.handle,
-            "sender": message.sender_id,
-            **text_or_base64(message.data),
-            **{name: value for name, value in optional.items() if value},
-        }
-    )
+    if question:
+        optional["question"] = asdict(question) | {"deadline": question.deadline.isoformat()}
+    origin = {"room": room.name, "room_id": room.id} if room else {}
+    return {
+        **origin,
+        "position": str(position) if position else None,
+        "sent_at": message.sent_at.isoformat(),
+        "handle": message.handle,
+        "sender": message.sender_id,
+        **text_or_base64(message.data),
+        **{name: value for name, value in optional.items() if value},
+    }
 
 
 def _explain_question(question_id: str, question: "unibus.Question", client: "Client", room: str) -> None:
     """Say how to answer. This goes to standard error and starts in the first column, so no sender can imitate it."""
-    until, users = format_time(question.deadline.timestamp()), client.admin.directory.users
+    until = format_time(question.deadline.timestamp())
+    users = client.admin.directory.users
     if client.user_id in question.approvers:
         choices = sanitize("|".join(map(reveal_question, question.choices))) or "TEXT"
         command = with_global_options(f"unibus send {shell_quote(room)} --reply-to {question_id}")

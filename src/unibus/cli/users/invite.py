@@ -153,7 +153,8 @@ def _invite_by_link(
 ) -> None:
     from unibus.apps._invite_links import create_link, describe_link, open_own_rooms, parse_origin
 
-    host, rooms = parse_origin(via), cli.run_with_client(lambda client: open_own_rooms(client, names))
+    host = parse_origin(via)
+    rooms = cli.run_with_client(lambda client: open_own_rooms(client, names))
     for line in describe_link(handle, host, rooms):
         print_note(sanitize(line))
     if not (yes or (sys.stdin.isatty() and click.confirm("Create the link?", err=True))):

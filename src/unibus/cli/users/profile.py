@@ -67,7 +67,8 @@ def save(cli: CliContext, name: str | None, no_ca: bool) -> None:
     async def get_bus_id(client: "unibus.Client") -> str:
         return client.id
 
-    name, device = name or cli.profile.name, cli.load_identity().device
+    name = name or cli.profile.name
+    device = cli.load_identity().device
     for saved in unibus.profiles.list_profiles():
         if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
             if os.access(saved.identity, os.R_OK) and _facade.load_identity(saved.identity).device != device:

@@ -77,7 +77,8 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     if current is not None:  # before the user writes down a code that would not work
         cli.run_with_client(check_current)
     is_local = all(map(_facade.is_local, _facade.parse_urls(url)))
-    for line in (*_PURPOSE, _LOCAL_ADDRESS) if is_local else _PURPOSE:
+    lines = (*_PURPOSE, _LOCAL_ADDRESS) if is_local else _PURPOSE
+    for line in lines:
         print_note(line)
     code = saved or unibus.admin.new_recovery_code()
     if path is None:
@@ -136,11 +137,13 @@ def use(
     """
     cli.is_enrolling = True
     print_note("this revokes all your other devices permanently, and makes this machine your only one")
-    code, timeout = read_code(recovery_file or STDIN), timeout_for(cli.overrides["url"] or "")
+    code = read_code(recovery_file or STDIN)
+    timeout = timeout_for(cli.overrides["url"] or "")
     result = run(unibus.profiles.recover_profile(code, device, name=cli.profile_name, timeout=timeout, **cli.overrides))
     revocation = result.revocation or unibus.admin.Revocation(result.handle)
     headline = f"you are {result.handle} again; your revoked devices are {', '.join(revocation.devices)}"
-    cli.profile, interactive = result.profile, sys.stdin.isatty() and not cli.json
+    cli.profile = result.profile
+    interactive = sys.stdin.isatty() and not cli.json
     if not cli.json:
         print_enrollment(cli, result, headline, "device list")
         cli.print_result(None, *format_rooms(revocation, of_devices=True))

@@ -72,11 +72,16 @@ def list_users(cli: CliContext) -> None:
     async def fetch_users(client: "Client") -> "list[tuple[User, bool]]":
         return [(user, client.devices.is_locked(user.id)) for user in await client.users()]
 
-    values, rows = [], []
+    values = []
+    rows = []
     for user, exposed in cli.run_with_client(fetch_users):
         value = {"handle": user.handle, "role": user.role, "user": user.id, "exposed": exposed, "host": user.host}
         values.append(value)
-        remark = f"hosted by {user.host}" if user.host else "locked, key exposed" if exposed else ""
+        remark = ""
+        if user.host:
+            remark = f"hosted by {user.host}"
+        elif exposed:
+            remark = "locked, key exposed"
         rows.append([user.handle, user.role, user.id, remark])
     cli.print_table(values, ["handle", "role", "user", ""], rows)
 

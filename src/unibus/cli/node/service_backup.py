@@ -48,7 +48,7 @@ def back_up(cli: CliContext, manager: ServiceManager, service: units.Service) ->
         shutil.rmtree(stale, ignore_errors=True)  # it may be another user's
     size = disk_usage(manager.data_dir)
     if not (manager.data_dir / MESSAGES_DIR).exists():  # the bus, or its nats-server, is elsewhere
-        size += sum((directory / BUS.format(it)).stat().st_size for it in backups.list_times(directory, BUS)[-1:])
+        size += sum((directory / BUS.format(night)).stat().st_size for night in backups.list_times(directory, BUS)[-1:])
     # Beside the plaintext, there are the node's copies, then those of the verification, then the encrypted file.
     second = max(size, backup_space(manager.data_dir))
     with plaintext_directory(prefix=_SCRATCH) as scratch:
@@ -64,7 +64,7 @@ def back_up(cli: CliContext, manager: ServiceManager, service: units.Service) ->
         with (scratch / "encrypted").open("wb") as output:
             run(age.encrypt(state, output, recipients))
         replace(directory / STATE.format(now), (scratch / "encrypted").read_bytes())
-    for old in [it for it in backups.list_times(directory, BUS, now)[::-1] if it != now][service.keep - 1 :]:
+    for old in [night for night in backups.list_times(directory, BUS, now)[::-1] if night != now][service.keep - 1 :]:
         (directory / BUS.format(old)).unlink()
     for old in set(backups.list_times(directory, STATE)) - set(backups.list_times(directory, BUS)):
         (directory / STATE.format(old)).unlink()
@@ -106,15 +106,30 @@ def _read_state(cli: CliContext, manager: ServiceManager, now: str) -> tuple[bac
             files[f"config/profiles/{profile.name}.json"] = os.fsencode(text)
             paths += [path for path in members.values() if isinstance(path, Path)]
             for path in state.parent.glob(f"{glob.escape(state.name)}.*"):  # tokens, phones, cursors and hosted users
-                paths += [it for it in (path, *path.rglob("*")) if not re.search(r"\.(lock|cache/[^/]*)$", str(it))]
+                paths += [
+                    file for file in (path, *path.rglob("*")) if not re.search(r"\.(lock|cache/[^/]*)$", str(file))
+                ]
     files |= {f"config/{place(path).relative_to(config)}": path.read_bytes() for path in paths if path.is_file()}
     tls = manager.data_dir.resolve() / "tls"  # with a link there, a restore would hand the node any of the user's files
-    files |= {f"tls/{it.name}": it.read_bytes() for it in tls.glob("*") if it.is_file() and it.resolve().parent == tls}
-    needs = [str(Path(it.directory, word)) for it in services if it.kind == "bot" for word in (".", *it.arguments)]
-    needs += re.findall(r"/[^\s\"']+", "\n".join(host.read_text(manager.settings_path(it)) for it in services))
+    files |= {
+        f"tls/{file.name}": file.read_bytes()
+        for file in tls.glob("*")
+        if file.is_file() and file.resolve().parent == tls
+    }
+    needs = [
+        str(Path(service.directory, word))
+        for service in services
+        if service.kind == "bot"
+        for word in (".", *service.arguments)
+    ]
+    needs += re.findall(
+        r"/[^\s\"']+", "\n".join(host.read_text(manager.settings_path(service)) for service in services)
+    )
     # A new host has no file of recipients, or another one under that name, so the archive has the keys themselves.
     job = manager.services["backup"]
-    lines = "\n".join(host.read_text(Path(it)) if it.startswith("/") else it for it in units.backup_recipients(job))
+    lines = "\n".join(
+        host.read_text(Path(entry)) if entry.startswith("/") else entry for entry in units.backup_recipients(job)
+    )
     job.arguments = (units.backup_script(re.findall(r"(?m)^(?:age1|ssh-\S+ )\S+", lines), job.keep),)
     needs = [*filter(os.path.exists, needs)]
     return backups.Manifest(home=str(Path.home()), services=[*services], needs=needs, time=now), files
@@ -140,7 +155,7 @@ def restore_files(manager: ServiceManager, directory: Path, key_file: Path, *, y
     if taken and not resumed:
         raise ConstraintError(f"{taken} exists, and a restore replaces nothing: use a new host or user")
     lines = [f"{path} contains:", *(f"  {line}" for line in backups.describe(manifest, files))]
-    lines += [f"missing: {it}" for it in manifest.needs if not (Path(it).exists() or Path(it) in targets)]
+    lines += [f"missing: {need}" for need in manifest.needs if not (Path(need).exists() or Path(need) in targets)]
     if night != latest and not has_bus:
         lines.append(f"warning: it is older than {file.name}, so later changes to tokens, phones and settings are lost")
     _confirm(lines, "Are these your services?", yes=yes)

@@ -47,7 +47,8 @@ def command(cli: CliContext, since: str | None) -> None:
 
     async def show(client: unibus.Client) -> None:
         rooms = await client.rooms(
-            on_missing=lambda error: errors.append(error.message), on_invalid=lambda _, it: errors.append(it.message)
+            on_missing=lambda error: errors.append(error.message),
+            on_invalid=lambda _, error: errors.append(error.message),
         )
         await for_each(load, (room for room in rooms if not room.archived), _CONCURRENCY)
         names, count = [room.name for room in rooms], 0
@@ -97,9 +98,9 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iter
     """Warn if a stored reply to a question or an alert has no effect. It is still a message, so this is no error."""
     try:
         recent = await room.history(_RECENT_MESSAGES, unibus.Position(receipt.sequence, receipt.offset + 1))
-        reply = next((it for it in recent if it.id == receipt.id), None)
+        reply = next((message for message in recent if message.id == receipt.id), None)
         # Most replies are to a recent, ordinary message, and need no search.
-        if reply is None or any(it.id == reply.reply_to and not (it.question or it.alert) for it in recent):
+        if reply is None or any(other.id == reply.reply_to and not (other.question or other.alert) for other in recent):
             return
         if reply.reply_to and any(_facade.is_deleted(room, user, reply.reply_to) for user in user_ids):
             print_note("this reply was sent, but to a deleted message")
@@ -113,7 +114,7 @@ def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: dateti
     if (state := items.questions.get(reply.reply_to or "")) is None:
         if reply.text.strip(" .!\n").lower() in {"approve", "deny"}:
             return "it fits no question of the last week (see `unibus pending`)"
-        counts = any(reply in (it.acknowledgement, it.resolution) for it in items.alerts.values())
+        counts = any(reply in (alert.acknowledgement, alert.resolution) for alert in items.alerts.values())
         is_ignored = items.is_command(reply) and not counts
         return "it fits no alert of the last week that still needs it (see `unibus pending`)" if is_ignored else None
     question, answer, status = state.question, state.answer, state.status(now)

@@ -58,7 +58,9 @@ async def look_back(room: _Room) -> OpenItems:
 async def _read_before(room: _Room, before: Position) -> list[Message]:
     # Every page decrypts and parses whole frames, so a large frame is read in one piece.
     frame = await room.frame_messages(before) if before.offset > PAGE_SIZE else []
-    return [it for it in frame if it.position < before] or await room.history(PAGE_SIZE, before, max_bytes=PAGE_BYTES)
+    return [message for message in frame if message.position < before] or await room.history(
+        PAGE_SIZE, before, max_bytes=PAGE_BYTES
+    )
 
 
 async def read_since(room: _Room, since: datetime) -> OpenItems:

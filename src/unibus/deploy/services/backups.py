@@ -50,21 +50,21 @@ def list_times(directory: Path, name: str, until: str = "Z") -> list[str]:
         with suppress(ValueError):  # an impossible date
             datetime.fromisoformat(text := path.name.partition("-")[2].partition(".")[0])
             times.append(text)
-    return sorted(it for it in times if it <= until)
+    return sorted(time for time in times if time <= until)
 
 
 def list_expendable(directory: Path, keep: int) -> list[Path]:
     """Return the bus's backups that may make room, in order. The latest stays, as does the latest with its state."""
     times = list_times(directory, BUS, format_now())  # one from a wrong clock must not count as the latest
     complete = max({*times} & {*list_times(directory, STATE)}, default="")
-    return [directory / BUS.format(it) for it in thin_out(times, keep) if it != complete]
+    return [directory / BUS.format(time) for time in thin_out(times, keep) if time != complete]
 
 
 def thin_out(times: Iterable[str], keep: int) -> Iterator[str]:
     """Yield all times but the latest in the order of deletion, which leaves gaps that grow with the copies' age."""
     left = sorted(times)
     while len(left) > 1:
-        ages = [datetime.fromisoformat(left[-1]) - datetime.fromisoformat(it) + timedelta(1) for it in left]
+        ages = [datetime.fromisoformat(left[-1]) - datetime.fromisoformat(time) + timedelta(1) for time in left]
         # Without the limit in days, the oldest copy would stay for as long as space is short.
         inner = range(1, len(left) - 1) if ages[0].days <= keep else ()
         yield left.pop(min(inner, key=lambda index: ages[index - 1] / ages[index + 1], default=0))
@@ -87,10 +87,10 @@ def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, byt
             members = archive.getmembers()
     except tarfile.TarError as error:
         raise BackupInvalidError(f"{path} is damaged: move it aside to use the previous night's") from error
-    for it in members:
-        if not (it.isreg() and re.fullmatch(r"services\.json|(config|tls)(/(?!\.\.?(/|\Z))[^/\0]+)+", it.name)):
-            raise BackupInvalidError(f"{path} was not written by unibus: it contains {it.name!r}")
-    files = {it.name: data[it.offset_data : it.offset_data + it.size] for it in members}
+    for member in members:
+        if not (member.isreg() and re.fullmatch(r"services\.json|(config|tls)(/(?!\.\.?(/|\Z))[^/\0]+)+", member.name)):
+            raise BackupInvalidError(f"{path} was not written by unibus: it contains {member.name!r}")
+    files = {member.name: data[member.offset_data : member.offset_data + member.size] for member in members}
     manifest = _FORMAT.parse(path, files.pop("services.json", b""), Manifest.model_validate)
     if manifest.time and path.name != (original := STATE.format(manifest.time)):
         raise BackupInvalidError(f"{path} is a renamed copy of {original}: move it aside, with the bus of that night")
@@ -115,10 +115,17 @@ def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, byt
 
 def describe(manifest: Manifest, files: dict[str, bytes]) -> Iterator[str]:
     """Yield the lines that show what an archive would run, and where that would connect."""
-    for it in manifest.services:
-        words = ["encrypts to", *units.backup_recipients(it)] if it.kind == "backup" else [shlex.join(it.arguments)]
-        words += [it.directory and f"in {it.directory}", "" if it.profile in {"", it.name} else f"as {it.profile}"]
-        yield " ".join(filter(None, [f"{it.name}:", it.domain, *words]))
+    for service in manifest.services:
+        words = (
+            ["encrypts to", *units.backup_recipients(service)]
+            if service.kind == "backup"
+            else [shlex.join(service.arguments)]
+        )
+        words += [
+            service.directory and f"in {service.directory}",
+            "" if service.profile in {"", service.name} else f"as {service.profile}",
+        ]
+        yield " ".join(filter(None, [f"{service.name}:", service.domain, *words]))
     for name, data in files.items():
         if name.endswith(".env"):  # with its comments, since systemd may read them as part of a quoted value
             for line in filter(None, fsdecode(data).splitlines()):

@@ -31,7 +31,13 @@ def shell_quote(word: str | Path) -> str:
 
 
 def write_new(path: Path, content: bytes, *, mode: int = 0o600, fsync: bool = False) -> None:
-    """Create a file, removing it again if the write fails. It gets exactly `mode`, regardless of the umask.
+    """Create a file, removing it again if the write fails.
+
+    Args:
+        path: The file to create.
+        content: Its contents.
+        mode: Its exact permissions, regardless of the umask.
+        fsync: Whether to sync it to disk.
 
     Raises:
         OSError: The file exists or cannot be written.

@@ -139,9 +139,19 @@ def seal_frame(
     content: FrameContent,
     purpose: Purpose = MESSAGE_PURPOSE,
 ) -> SealedFrame:
-    """Encrypt a frame with the room key of `epoch`, bind it to that bus, room and epoch, and sign it.
+    """Encrypt and sign a frame.
 
-    `session` is a random ID of 16 bytes. `counter` is the nonce, and must be unique within the session.
+    Args:
+        key: The sender's signing key.
+        room_key: The room key of `epoch`.
+        epoch: The bus, room and epoch to bind the frame to.
+        session: The 16-byte random session ID.
+        counter: The nonce. Must be unique within the session.
+        content: The messages and their metadata.
+        purpose: The domain separator.
+
+    Returns:
+        The encoded frame and its id.
 
     Raises:
         TooLargeError: The messages do not fit in one frame, or the counter is exhausted.

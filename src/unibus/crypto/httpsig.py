@@ -96,11 +96,20 @@ def sign(
     nonce: str,
     server_nonce: str | None = None,
 ) -> dict[str, str]:
-    """Return a request's Signature-Input and Signature headers, plus Content-Digest if there is a body.
+    """Sign a request.
 
-    `method` is in upper case, and `target_uri` is exactly as the server reconstructs it: scheme, `://`, Host header and
-    request target. `created` is the current time in Unix seconds, and `nonce` is 16 random bytes in base64url, fresh
-    for every attempt. A `server_nonce` (as in RFC 9449 section 8) binds the request to the node that issued it.
+    Args:
+        key: The signing key.
+        method: The HTTP method, in upper case.
+        target_uri: The URL exactly as the server reconstructs it: scheme, `://`, Host header and request target.
+        body: The request body, possibly empty.
+        bus: The bus ID.
+        created: The current time in Unix seconds.
+        nonce: 16 random bytes in base64url, fresh for every attempt.
+        server_nonce: A nonce issued by the node (as in RFC 9449 section 8), which binds the request to it.
+
+    Returns:
+        The Signature-Input and Signature headers, plus Content-Digest if there is a body.
 
     Raises:
         SignatureInvalidError: An argument cannot be represented in this profile.

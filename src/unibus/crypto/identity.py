@@ -80,7 +80,14 @@ class IdentityKeys(Identity):
 
     @classmethod
     def from_secret(cls, secret: bytes) -> "IdentityKeys":
-        """Derive an identity from its 32-byte Ed25519 seed. The sealing seed comes from HKDF-SHA256 (RFC 5869)."""
+        """Derive an identity from its secret.
+
+        Args:
+            secret: The 32-byte Ed25519 seed. The sealing seed is derived from it with HKDF-SHA256 (RFC 5869).
+
+        Returns:
+            The identity.
+        """
         return cls(nkeys.SigningKey.from_seed(secret), SealingKey.from_seed(_derive(secret, _CARD_KEY_INFO)))
 
     @classmethod

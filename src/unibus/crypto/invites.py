@@ -95,7 +95,11 @@ class DecodedToken(InviteToken):
 def read_token(text: str) -> DecodedToken:
     """Parse an invite or a link token.
 
-    Surrounding whitespace and a leading `unibus join` or `unibus device link` are ignored.
+    Args:
+        text: The encoded token. Surrounding whitespace and a leading `unibus join` or `unibus device link` are ignored.
+
+    Returns:
+        The decoded token.
 
     Raises:
         InvalidInputError: The token is malformed. The message never quotes it.

@@ -36,7 +36,13 @@ class NatsLogin:
 
     @classmethod
     def derive(cls, identity_key: SigningKey, bus: str, user: str) -> "NatsLogin":
-        """Derive and certify the login key for a bus id and a user id. The result is deterministic."""
+        """Derive and certify the login key. The result is deterministic.
+
+        Args:
+            identity_key: The identity's signing key.
+            bus: The bus id.
+            user: The id of the identity's user.
+        """
         kdf = HKDF(SHA256(), length=32, salt=None, info=transcript("unibus nats login key v1", bus))
         key = SigningKey.from_seed(kdf.derive(identity_key.seed))
         return cls(user, key, certify(identity_key, key.public, bus))
@@ -47,7 +53,11 @@ class NatsLogin:
         return encode_seed("U", self.key.seed)
 
     def token(self, rooms: Iterable[str] | None = None) -> str:
-        """Build the `auth_token` of a NATS CONNECT, for these room ids or else for all of the user's rooms."""
+        """Build the `auth_token` of a NATS CONNECT.
+
+        Args:
+            rooms: Ids of the rooms that the connection will use, or None for all of the user's rooms.
+        """
         return self.certificate if rooms is None else f"{self.certificate};{ROOMS_PREFIX}{','.join(sorted(rooms))}"
 
 
@@ -64,9 +74,15 @@ def claimed_device(certificate: str) -> str:
 
 
 def verify_certificate(certificate: str, nkey: str, bus: str) -> DeviceId:
-    """Verify the certificate from a connection's token, and return the device that `nkey` logs in for.
+    """Verify a login certificate.
 
-    `nkey` is the public key that signed the nonce, and `bus` the verifier's own bus id.
+    Args:
+        certificate: The certificate from the connection's token.
+        nkey: The public key that signed the nonce.
+        bus: The verifier's own bus id.
+
+    Returns:
+        The device that `nkey` logs in for.
 
     Raises:
         SignatureInvalidError: The certificate is malformed or for another key or bus, or `nkey` is the identity key.

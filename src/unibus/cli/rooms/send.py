@@ -268,7 +268,13 @@ async def send_all(
     diagnose: Callable[[], Awaitable[str]],
     **options: "Unpack[SendOptions]",
 ) -> "tuple[int, Receipt | None]":
-    """Send messages in order, stopping at the first failure. `diagnose` returns the reason to print for a stall.
+    """Send messages in order, stopping at the first failure.
+
+    Args:
+        room: The destination.
+        messages: The payloads.
+        diagnose: Returns the reason to print when sending stalls.
+        **options: The options of each message.
 
     Returns:
         The number of stored messages and the receipt of the last one.

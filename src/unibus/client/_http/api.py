@@ -65,8 +65,12 @@ class ControlApi:
 
     Requests are unsigned until `bus` is set. From then on, failover skips nodes that serve another bus.
 
-    `url` has one or more node URLs, separated by commas. `clock` returns Unix seconds, and `timeout` is in seconds per
-    call, including retries. Without `tls`, the system's CAs are trusted.
+    Args:
+        url: One or more node URLs, separated by commas.
+        key: The key that signs requests.
+        clock: Returns Unix seconds.
+        timeout: Seconds per call, including retries.
+        tls: The TLS context, or None to trust the system's CAs.
     """
 
     def __init__(
@@ -153,10 +157,13 @@ class ControlApi:
         return await self.call(HeadView, "POST", URL("/v1/bus"), body, headers, pinned_node=self.nodes.configured[0])
 
     async def get_records(self, log_name: str, after: int, min_sequence: int = 0) -> RecordsPage:
-        """Fetch a page of the directory or a room log, with the records after the sequence number `after`.
+        """Fetch a page of a log.
 
-        `min_sequence` is the log's known length. A node that reports less is lagging or dishonest, so other nodes, if
-        there are any, are tried until the timeout.
+        Args:
+            log_name: The directory or a room log.
+            after: Return the records after this sequence number.
+            min_sequence: The log's known length. A node that reports less is lagging or dishonest, so other nodes, if
+                there are any, are tried until the timeout.
 
         Raises:
             LogRolledBackError: No node has `min_sequence` records.

@@ -172,9 +172,18 @@ class SignedSession:
     ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
         """Send one request. If the node rejects its own cached nonce, sign the request again without it.
 
-        It yields the successful response, with its body unread. `path` includes the query. The request and its `body`
-        are signed for `bus`, unless that is None. A `prehashed` body is signed through its hash in `path`, and must not
-        change until the response arrives.
+        Args:
+            node: The node's base URL.
+            method: The HTTP method.
+            path: Path and query.
+            body: The body, which the signature covers.
+            headers: Additional headers.
+            bus: The bus id to sign for, or None for an unsigned request.
+            timeout: Overrides the session's timeout.
+            prehashed: A body that is signed through its hash in `path`. It must not change until the response arrives.
+
+        Yields:
+            The successful response, with its body unread.
 
         Raises:
             UnreachableError: The connection failed, possibly while the body was being read.

@@ -52,9 +52,12 @@ async def list_rooms(
 ) -> list[VerifiedRoom]:
     """Return all rooms, verified and sorted by name.
 
-    `fetch_page` fetches the room ids after a cursor, and `fetch` verifies one room. `on_missing` is called for each
-    known room that the server no longer has, and `on_invalid`, instead of raising, for each whose log is invalid or at
-    a higher level.
+    Args:
+        fetch_page: Fetches the room ids after a cursor.
+        trust_store: Knows which rooms this identity was in.
+        fetch: Fetches and verifies a room by id.
+        on_missing: Called for each known room that the server no longer has.
+        on_invalid: Called instead of raising for each room whose log is invalid or at a higher level.
 
     Raises:
         VerificationError: The listing or a room's log is invalid.

@@ -92,9 +92,14 @@ class RoomAccess:
 
 
 class ConnectionManager:
-    """Keeps one `BrokerConnection` open from first use until `close`, and passes its announcements to `follower`.
+    """Keeps one `BrokerConnection` open from first use until `close`.
 
-    It logs a warning after `warn_after` seconds without a connection.
+    Args:
+        login: The NATS credentials.
+        locator: Finds the current node's NATS addresses.
+        access: Says what the local logs allow this identity to do.
+        follower: Receives the announcements.
+        warn_after: Seconds without a connection before a warning is logged.
 
     Attributes:
         last_error: The addresses and causes of the last failed attempt to connect; None after a successful one.

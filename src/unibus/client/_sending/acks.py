@@ -26,7 +26,11 @@ _FINAL_ERRORS: dict[int, type[UnibusError]] = {403: ForbiddenError, 413: TooLarg
 
 
 def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError | None:
-    """Interpret the untrusted payload and NATS headers of a publish acknowledgement.
+    """Interpret a publish acknowledgement.
+
+    Args:
+        data: The reply's payload. It is untrusted.
+        headers: The reply's NATS headers.
 
     Returns:
         The stream sequence if the frame is stored; `RateLimitedError` if it may be retried after `retry_delay`; another

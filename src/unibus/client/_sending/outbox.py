@@ -59,9 +59,15 @@ class _InFlight:
 
 
 class Outbox:
-    """The send queue of `user` in the room with the id `room`.
+    """The send queue of one room.
 
-    An unacknowledged frame fails after `timeout` seconds. `clock` returns Unix milliseconds.
+    Args:
+        connections: Provides the NATS connection.
+        room: The room id.
+        user: The sender's public nkey.
+        sealer: Encrypts and signs the frames.
+        timeout: Seconds before an unacknowledged frame fails.
+        clock: Returns Unix milliseconds.
     """
 
     def __init__(

@@ -45,8 +45,11 @@ class SealFunction(Protocol):
     ) -> SealedFrame:
         """Encrypt and sign one frame.
 
-        With a member's id as `recipient`, it is encrypted for that member alone. `sent_at` is in Unix milliseconds, and
-        defaults to now.
+        Args:
+            messages: The payloads.
+            purpose: Separates messages, signals and manifests.
+            recipient: A member's id, to encrypt for that member alone.
+            sent_at: The timestamp in Unix milliseconds. Defaults to now.
         """
 
 

@@ -100,7 +100,12 @@ def from_embedded_problem(members: Mapping[str, object]) -> UnibusError:
 
 
 def from_problem(status: int, body: bytes, fallback: str = "") -> UnibusError:
-    """Convert an HTTP error response to an exception. `fallback` is the message if the body has none.
+    """Convert an HTTP error response to an exception.
+
+    Args:
+        status: The HTTP status.
+        body: The response's body.
+        fallback: The message to use if the body has none, like a proxy's error page.
 
     Returns:
         The matching class for a unibus problem, `UnrecognizedError` if its code is unknown, `UnreachableError` for a

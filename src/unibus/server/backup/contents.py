@@ -49,9 +49,13 @@ class BusContents:
 
 
 def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHandler) -> BusContents:
-    """Verify an archive and extract all but its blobs into `directory`, with blocking I/O.
+    """Verify an archive and extract all but its blobs, with blocking I/O.
 
-    The result reads blobs from `path`. `sha256` is the hexadecimal SHA-256 of an export, or None for a backup.
+    Args:
+        path: The archive. The result reads blobs from it.
+        directory: The directory for the extracted files.
+        sha256: The hexadecimal SHA-256 of an export, or None for a backup.
+        progress: Called as the work advances.
 
     Raises:
         BackupInvalidError: The archive fails verification.

@@ -54,10 +54,18 @@ async def restore(
     clock: Callable[[], float],
     progress: ProgressHandler,
 ) -> RestoreSummary:
-    """Restore the backup at `path` into a data directory that has no bus.
+    """Restore a backup into a data directory that has no bus.
 
-    `data_dir` is created if necessary. `decrypt_with` is the private key for an encrypted backup. `nats_server` is the
-    binary that restores the messages, or None for the installed one. `clock` returns Unix seconds.
+    Args:
+        path: The backup.
+        data_dir: The destination, which is created if necessary.
+        decrypt_with: The private key for an encrypted backup.
+        nats_server: The binary that restores the messages, or None for the installed one.
+        clock: Returns Unix seconds.
+        progress: Called as the restore advances.
+
+    Returns:
+        A summary of what was restored.
 
     Raises:
         BackupInvalidError: The backup fails verification.

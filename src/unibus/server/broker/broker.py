@@ -36,10 +36,17 @@ MAX_INLINE_BYTES = 5120  # with a sealed key, this fits in the 8 KiB that client
 
 
 class Broker:
-    """The daemon's interface to a supervised nats-server, which admits members according to `policy`.
+    """The daemon's interface to a supervised nats-server.
 
-    `clock` returns Unix seconds and `monotonic` monotonic ones. `peers` confirms removals with the other nodes, and is
-    None for a single node. `reserve` refuses frames when the disk is nearly full.
+    Args:
+        supervisor: Starts, restarts and stops nats-server.
+        policy: The source of users' current rights.
+        log: The daemon's logger.
+        hooks: Report what happens.
+        clock: Returns the Unix time, in seconds.
+        monotonic: A monotonic clock, in seconds.
+        peers: Confirms removals with the other nodes; None for a single node.
+        reserve: Refuses frames when the disk is nearly full.
 
     Attributes:
         messages: Purges, exports and imports stored messages.

@@ -89,8 +89,13 @@ def readiness_errors(
 ) -> list[str]:
     """Return the reasons why this node cannot serve clients; empty if it is ready.
 
-    `records` says why the records may be stale, `clock` describes clock skew, and `closed` the cooldown after a
-    restore. `joined` is always True for a standalone node.
+    Args:
+        records: Why the records may be stale, if so.
+        broker: The broker's status.
+        joined: Whether the node has joined its cluster. Always True for a standalone node.
+        draining: Whether the node is shutting down.
+        clock: The clock skew error, if any.
+        closed: The restore cooldown error, if any.
     """
     reasons = [
         records,

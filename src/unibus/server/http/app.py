@@ -14,7 +14,10 @@ _NONCES = web.AppKey("nonces", ServerNonces)
 def create_app(routes: Iterable[web.RouteDef], errors: Middleware, nonces: ServerNonces) -> web.Application:
     """Create the control plane's application.
 
-    `errors` comes from `problems.error_middleware`. Every response carries a server nonce from `nonces`.
+    Args:
+        routes: The routes to serve.
+        errors: The outermost middleware; see `problems.error_middleware`.
+        nonces: Source of the server nonce that every response carries.
     """
     app = web.Application(middlewares=[errors, _expect_middleware])
     app[_NONCES] = nonces

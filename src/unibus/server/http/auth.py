@@ -93,9 +93,15 @@ class Caller:
 class Authenticator:
     """Verifies signed requests.
 
-    `user_of` returns the user that a key acts for, or None if it may not make requests, which raises
-    `unknown_signer_error`. `clock` returns Unix seconds. Limits are per device, so that a thief cannot starve the
-    user's other devices.
+    Args:
+        bus: Provides the bus id, and the times up to which signatures are rejected after a restore or migration.
+        claims: The shared store of used nonces.
+        nonces: This process's server nonces.
+        limiter: Counts requests. Limits are per device, so that a thief cannot starve the user's other devices.
+        limits: The limits on reading request bodies.
+        user_of: Returns the user that a key acts for, or None if it may not make requests.
+        clock: Returns Unix seconds.
+        unknown_signer_error: Raised if `user_of` returns None.
     """
 
     def __init__(
@@ -126,8 +132,12 @@ class Authenticator:
     async def authenticate(self, request: web.BaseRequest, limit: int = 0) -> Caller:
         """Verify a request and read its body. Each signature is accepted only once.
 
-        `limit` is the maximum body size in bytes; see `read_body` for body errors. Authorization is left to the
-        services.
+        Args:
+            request: The request.
+            limit: Maximum body size in bytes. See `read_body` for body errors.
+
+        Returns:
+            The signer and the verified body. Authorization is left to the services.
 
         Raises:
             SignatureMissingError: The request is unsigned.

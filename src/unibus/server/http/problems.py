@@ -71,10 +71,13 @@ class RequestObserver(Protocol):
         """
 
     def on_finish(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
-        """Observe a request's outcome and duration. Must not raise.
+        """Observe a request's outcome. Must not raise.
 
-        `status` is `CLIENT_CLOSED_REQUEST` if the client left during a streamed response. `error` is the expected error
-        that caused the status, if any.
+        Args:
+            request: The request.
+            status: The response status, or `CLIENT_CLOSED_REQUEST` if the client left during a streamed response.
+            error: The expected error that caused the status, if any.
+            seconds: The request's duration.
         """
 
 

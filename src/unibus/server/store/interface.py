@@ -74,9 +74,10 @@ class Store(Protocol):
     """
 
     async def append(self, *changes: Append) -> None:
-        """Append entries atomically and in order. Of concurrent appends to one position, exactly one succeeds.
+        """Append entries atomically. Of concurrent appends to one position, exactly one succeeds.
 
-        A log is created by its first entry.
+        Args:
+            *changes: The entries, in order. A log is created by its first entry.
 
         Raises:
             PositionConflictError: A position is not its log's length plus one. Nothing was written.
@@ -87,9 +88,15 @@ class Store(Protocol):
         """Return the log's last entry, or None if it is empty."""
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
-        """Read at most `limit` entries of a log, in order, whose positions are greater than `after`.
+        """Read a page of a log.
 
-        Pages are also limited by `PAGE_BYTES`, so only an empty page signals the end.
+        Args:
+            log: The log's name.
+            after: Return only positions greater than this.
+            limit: Maximum number of entries.
+
+        Returns:
+            Entries in order. Pages are also limited by `PAGE_BYTES`, so only an empty page signals the end.
         """
 
     async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
@@ -102,9 +109,14 @@ class Store(Protocol):
         """Return up to `limit` index entries whose names start with `prefix` and follow `after`, in byte order."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """Durably claim a single-use name, such as a nonce. Return True only for the first attempt.
+        """Durably claim a single-use name, such as a nonce.
 
-        The engine may prune the claim after the Unix time `expires_at`, and the name is then free again.
+        Args:
+            name: The name to claim.
+            expires_at: Unix time after which the engine may prune the claim.
+
+        Returns:
+            True only for the first attempt, until the claim is pruned.
         """
 
     async def prune_claims(self, now: int) -> int:

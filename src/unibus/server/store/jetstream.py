@@ -178,10 +178,15 @@ class JetStream:
     async def get_message(
         self, stream: str, *, subject: str | None = None, sequence: int | None = None
     ) -> StreamMessage | None:
-        """Read one message from the stream leader, or return None if there is no match.
+        """Read one message from the stream leader.
 
-        On its own, `subject` selects the last message on it, and `sequence` that message. Together they select the
-        first match from `sequence` on.
+        Args:
+            stream: The stream's name.
+            subject: On its own, selects the last message on this subject.
+            sequence: On its own, selects that message. With `subject`, selects the first match from here on.
+
+        Returns:
+            The message, or None if there is no match.
         """
         search = subject is not None and sequence is not None
         raw = await self._run(

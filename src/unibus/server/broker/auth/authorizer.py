@@ -66,9 +66,15 @@ class _Authenticator:
 class LoginAuthorizer:
     """Decides logins and registers the connections, so that a revocation can find them.
 
-    `traffic` holds the temporary bans. `is_revoking` returns whether a revocation for a user is still in progress.
-    `prepare` is called with an admitted user before the login completes, and raises to reject it. `monotonic` returns
-    seconds.
+    Args:
+        options: The node's settings.
+        policy: The source of users' current rights.
+        registry: The connections on this server.
+        traffic: Holds the temporary bans.
+        log: Where outcomes are reported.
+        is_revoking: Returns whether a revocation for a user is still in progress.
+        prepare: Called with an admitted user before the login completes; raises to reject it.
+        monotonic: A monotonic clock, in seconds.
     """
 
     def __init__(

@@ -94,9 +94,14 @@ class LoginAttempt:
 
 
 def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: str, now: int) -> LoginAttempt:
-    """Decrypt a callout request and verify that our own server, `server_id` (`N…`), signed it.
+    """Decrypt a callout request and verify that our own server signed it.
 
-    `server_xkey` is the server's curve key, from the request header. `now` is in Unix seconds.
+    Args:
+        body: The encrypted request.
+        server_xkey: The server's curve key, from the request header.
+        keys: The daemon's keys.
+        server_id: Our server's id (`N…`).
+        now: The Unix time, in seconds.
 
     Raises:
         InvalidInputError: The request is malformed, expired or not from this server.

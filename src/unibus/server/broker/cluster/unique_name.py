@@ -40,7 +40,12 @@ def select_older_duplicates(routes: Sequence[Route], server_id: str, name: str) 
 
 
 async def ensure_unique_name(conns: SystemConnections, server_id: str, name: str) -> None:
-    """Wait until the connected peers confirm that no server had this node's name before `server_id` (`N…`).
+    """Wait until the connected peers confirm that no other server had this name first.
+
+    Args:
+        conns: The daemon's connections to its server.
+        server_id: That server's id (`N…`).
+        name: This node's name.
 
     Raises:
         StartupError: Another running server has the name.

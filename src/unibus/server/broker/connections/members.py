@@ -25,7 +25,12 @@ from unibus.server.broker.system_connections import SystemConnections
 class MemberConnections:
     """The members' connections to one server, and their traffic.
 
-    `on_revocation_failed` is called when the server does not carry out a disconnect.
+    Args:
+        context: The node's clock, log and hooks.
+        conns: The daemon's connections to the server.
+        server_id: The server's id (`N…`).
+        consumers: Deletes the consumers of removed members.
+        on_revocation_failed: Called when the server does not carry out a disconnect.
     """
 
     def __init__(

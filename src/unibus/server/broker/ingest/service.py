@@ -42,8 +42,14 @@ ACK_TIMEOUT = 2.0
 class IngestService:
     """The ingest service for one run of nats-server.
 
-    `connections` are in the members' account, and `replies` is the one on which replies are published. `core` is in the
-    JetStream account. `quota` is None if quotas are not enforced.
+    Args:
+        context: The node's settings, access policy and loss detector, which numbers the stored frames.
+        connections: The daemon's connections in the members' account.
+        replies: One of them, on which replies are published.
+        core: Its connection in the JetStream account.
+        members: Disconnects users who flood.
+        consumers: Handles control requests.
+        quota: Counts stored frames and tracks who may store no more; None if quotas are not enforced.
     """
 
     def __init__(

@@ -68,7 +68,10 @@ def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequen
     permissions, so a member in JetStream's account could direct server responses at the JetStream API. BUS sees only
     what CORE exports. Operators are in OPS for the same reason, and the daemon proxies their JetStream requests.
 
-    `node` is the server's name in a cluster, or None for a single node. `operators` are public nkeys.
+    Args:
+        keys: The daemon's keys.
+        node: The server's name in a cluster; None for a single node.
+        operators: The operators' public nkeys.
     """
     exports: list[dict[str, object]] = [
         {"stream": subject, "accounts": [MEMBER_ACCOUNT]} for subject in EXPORTED_SUBJECTS

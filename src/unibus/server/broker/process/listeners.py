@@ -18,7 +18,10 @@ from unibus.model.addresses import host_port
 def reserve_port(host: str, port: int = 0, option: str = "address") -> Iterator[int]:
     """Check that an address is free, and keep the kernel from assigning its port to another socket.
 
-    A `port` of 0 means any free one. `option` is the command-line option that sets this address, for the error message.
+    Args:
+        host: The address or host name to listen on.
+        port: The port, or 0 for any free one.
+        option: The command-line option that sets this address, for the error message.
 
     Yields:
         The reserved port.

@@ -86,7 +86,11 @@ class NatsProcess:
                 self._process.send_signal(signal.SIGHUP)
 
     async def wait_listening(self, host: str, port: int) -> None:
-        """Wait until the server accepts clients on `port`, which comes from `reserve_port`.
+        """Wait until the server accepts clients.
+
+        Args:
+            host: The host of its client listener.
+            port: That listener's port, from `reserve_port`.
 
         Raises:
             BrokerUnavailableError: The server exited first.

@@ -27,7 +27,15 @@ class _Healthz(BaseModel):
 
 
 async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions) -> str:
-    """Wait until this node's server has a write error that only a restart clears, and return its cause."""
+    """Wait until this node's server has a write error that only a restart clears.
+
+    Args:
+        conns: The daemon's connections to the server.
+        options: The node's settings.
+
+    Returns:
+        The cause, such as "no space left on device".
+    """
     out_of_storage = asyncio.Event()
 
     async def on_advisory(message: Msg) -> None:

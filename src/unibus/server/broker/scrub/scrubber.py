@@ -61,8 +61,13 @@ class _Report(BaseModel):
 class Scrubber:
     """Verifies and repairs the replicas on one nats-server, for as long as that server runs.
 
-    `server` is its name, and `peers` returns the names of the other servers that are up. `loss_detector` remembers
-    across restarts whether the messages replica is suspect.
+    Args:
+        conns: The daemon's connections to the server.
+        options: The node's settings.
+        server: The server's name.
+        peers: Returns the names of the other servers that are up.
+        loss_detector: Remembers across restarts whether the messages replica is suspect.
+        log: Receives changes of status.
 
     Attributes:
         records_damaged: Whether two readings found the local records replica damaged, and no later one intact. Never

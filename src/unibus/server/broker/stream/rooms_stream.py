@@ -81,8 +81,11 @@ def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> boo
 async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool) -> None:
     """Create the stream, or update its settings. An unfinished import is left as it is.
 
-    `max_payload` is the largest frame, in bytes. `replicas` applies only to a new stream, because operators may have
-    raised it since. `keep_max_bytes` preserves `max_bytes`, which `limits` or an external server's operator manages.
+    Args:
+        conns: The daemon's connections to the server.
+        max_payload: The largest frame, in bytes.
+        replicas: Applies only to a new stream, because operators may have raised it since.
+        keep_max_bytes: Preserve `max_bytes`, which `limits` or an external server's operator manages.
     """
     config = await conns.js.stream_config(STREAM)
     if config is None:

@@ -83,12 +83,18 @@ class BlobStore(Protocol):
     async def write_part(
         self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
-        """Atomically add the part that starts at `offset` to an upload, and return the upload with it.
+        """Atomically add the next part to an upload.
 
         A part waits for concurrent parts at lower offsets, and supersedes one in progress at the same offset.
 
-        If `blocks` raises, the whole part is discarded. `prefix_digest` is the expected base64url SHA-256 of the upload
-        up to the end of this part.
+        Args:
+            key: The upload.
+            offset: Where the part starts.
+            blocks: The data. If the iterator raises, the whole part is discarded.
+            prefix_digest: Expected base64url SHA-256 of the upload up to the end of this part.
+
+        Returns:
+            The upload, including this part.
 
         Raises:
             NotFoundError: The upload does not exist.

@@ -71,11 +71,22 @@ class KvStore:
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
     ) -> "KvStore":
-        """Open the store and connect in the background. It can serve once `wait_current` returns.
+        """Open the store and connect in the background.
 
-        `replica` is the local SQLite replica, and `replicas` the count for a new bucket. `clock` returns Unix seconds,
-        and `heartbeat` the payload that this node sends every second. The replica counts as current for `lease` seconds
-        on the clock `monotonic` after that was last proven.
+        Args:
+            replica: Path of the local SQLite replica.
+            server: This node's nats-server.
+            node: This node's name.
+            replicas: Replica count for a new bucket.
+            log: The logger.
+            clock: Returns Unix seconds.
+            heartbeat: Returns the payload that this node sends every second.
+            lease: Seconds for which the replica counts as current after that was last proven.
+            bucket: The bucket's name.
+            monotonic: The clock that measures the lease.
+
+        Returns:
+            The store, which can serve once `wait_current` returns.
 
         Raises:
             StartupError: The replica file is unusable.

@@ -79,8 +79,14 @@ class SqliteStore:
     ) -> Self:
         """Open the store, creating or migrating it if needed.
 
-        `busy_timeout` is the seconds to wait for another process's lock. `synchronous` is SQLite's pragma: only FULL
-        and EXTRA make commits durable.
+        Args:
+            path: The database file.
+            migrations: The schema migrations.
+            busy_timeout: Seconds to wait for another process's lock.
+            synchronous: SQLite's `synchronous` pragma. Only FULL and EXTRA make commits durable.
+
+        Returns:
+            The open store.
 
         Raises:
             StartupError: The file is unusable.

@@ -89,7 +89,9 @@ class SnapshotReader:
 def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[SnapshotReader]:
     """Open a snapshot after checking its integrity and schema.
 
-    `checked` skips the slow checks. It is only for a file that has passed them and that nobody else can modify.
+    Args:
+        path: The snapshot file.
+        checked: Skip the slow checks. Only for a file that has passed them and that nobody else can modify.
 
     Raises:
         BackupInvalidError: The file is damaged or has an unexpected schema.

@@ -67,7 +67,9 @@ async def create_link(
     if not await _has_joined(client.admin, token, expected=refusal is None):
         reason = refusal or "it answered, but did not join, so check the address"
         raise ConstraintError(f"{host} did not take {handle}: {reason}. Nobody was added: try again")
-    problems = [f"{host} joined but then failed, so check that the link opens: {refusal}"] if refusal else []
+    problems = []
+    if refusal:
+        problems.append(f"{host} joined but then failed, so check that the link opens: {refusal}")
     for room in rooms:
         try:
             await room.add(handle)

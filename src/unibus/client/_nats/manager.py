@@ -93,9 +93,14 @@ class RoomAccess:
 
 
 class ConnectionManager:
-    """Keeps one `BrokerConnection` open from first use until `close`, and passes its announcements to `follower`.
+    """Keeps one `BrokerConnection` open from first use until `close`.
 
-    It logs a warning after `warn_after` seconds without a connection.
+    Args:
+        login: The NATS credentials.
+        locator: Finds the current node's NATS addresses.
+        access: Says what the local logs allow this identity to do.
+        follower: Receives the announcements.
+        warn_after: Seconds without a connection before a warning is logged.
 
     Attributes:
         last_error: The addresses and causes of the last failed attempt to connect; None after a successful one.
@@ -181,7 +186,8 @@ class ConnectionManager:
 
     def _request_room(self, room: str, *, write: bool) -> None:
         if self._connection is not None and not self._connection.closed.is_set():
-            if not (self._access.may_write if write else self._access.may_subscribe)(room):
+            has_access = self._access.may_write if write else self._access.may_subscribe
+            if not has_access(room):
                 action = "send to" if write else "subscribe to"
                 raise ForbiddenError(Advice(f"you may not {action} room {room}", Remedy.CHECK_ROLE, room=room))
             self._connection.replacement_needed.set()
@@ -278,7 +284,8 @@ class ConnectionManager:
                     self._locator.demote_node()
                 else:
                     tls_failures = 0
-                fatal_error = None if 0 < tls_failures < self._locator.node_count else await self._fatal_error(error)
+                has_untried_node = 0 < tls_failures < self._locator.node_count
+                fatal_error = None if has_untried_node else await self._fatal_error(error)
                 if fatal_error is not None:
                     await self._fail(fatal_error)
                     return

@@ -71,11 +71,22 @@ class KvStore:
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
     ) -> "KvStore":
-        """Open the store and connect in the background. It can serve once `wait_current` returns.
+        """Open the store and connect in the background.
 
-        `replica` is the local SQLite replica, and `replicas` the count for a new bucket. `clock` returns Unix seconds,
-        and `heartbeat` the payload that this node sends every second. The replica counts as current for `lease` seconds
-        on the clock `monotonic` after that was last proven.
+        Args:
+            replica: Path of the local SQLite replica.
+            server: This node's nats-server.
+            node: This node's name.
+            replicas: Replica count for a new bucket.
+            log: The logger.
+            clock: Returns Unix seconds.
+            heartbeat: Returns the payload that this node sends every second.
+            lease: Seconds for which the replica counts as current after that was last proven.
+            bucket: The bucket's name.
+            monotonic: The clock that measures the lease.
+
+        Returns:
+            The store, which can serve once `wait_current` returns.
 
         Raises:
             StartupError: The replica file is unusable.
@@ -249,7 +260,8 @@ def build_status(
     current = len([peer for peer in peers if peer.current and not peer.offline]) + 1
     if unhealthy := [str(peer.name) for peer in peers if _is_unhealthy(peer)]:
         reasons.append(f"offline or lagging replicas: {', '.join(sorted(unhealthy))}")
-    if (node_count := len(peers) + 1) < replicas and stale_reason is None:
+    node_count = len(peers) + 1
+    if node_count < replicas and stale_reason is None:
         reasons.append(f"records need {replicas} replicas but only {node_count} nodes store them: add a node")
     return StoreStatus(
         engine="kv",

@@ -1,10 +1,11 @@
 """An in-memory bus with valid logs and sealed keys, built with the client's `RecordSigner` and seeded randomness."""
 
+import pickle
 from collections import defaultdict
-from copy import deepcopy
 from hashlib import shake_256
 
 from tests.support.builders import SIGNED_AT, first_identity, identity, identity_in, move_to_device, user
+from tests.support.caching import build_once
 from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.crypto.identity import IdentityKeys
 from unibus.model.bodies import History, Role, RoomLeave, RoomRole, UserAdmit, UserRevoke
@@ -42,8 +43,8 @@ class World:
 
     def fork(self, seed: str = "another world") -> "World":
         """Return an independent copy with a different random seed."""
-        other = deepcopy(self)
-        other._seed = seed  # noqa: SLF001 - same class
+        other: World = pickle.loads(pickle.dumps(self))  # noqa: S301 - much faster than deepcopy
+        other._seed = seed
         return other
 
     def append(self, change: SignedChange) -> Record:
@@ -116,6 +117,7 @@ class World:
         return change
 
 
+@build_once
 def base_world() -> World:
     """Build ada's bus with bob, mallory and cyd. Ada and cyd own the room "plans", and bob is a member."""
     world = World()
@@ -126,6 +128,7 @@ def base_world() -> World:
     return world
 
 
+@build_once
 def world_with_history() -> World:
     """Extend `base_world`: revoke cyd, rotate the room's key and add mallory."""
     world = base_world()
@@ -136,6 +139,7 @@ def world_with_history() -> World:
     return world
 
 
+@build_once
 def forked_world() -> World:
     """Extend `base_world` with as many records as `world_with_history`, but different ones."""
     world = base_world().fork()

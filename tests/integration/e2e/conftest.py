@@ -1,9 +1,11 @@
 """Fixtures that run in-process nodes and daemon processes on free ports."""
 
+import secrets
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
 from tests.support.bus import RunningBus, run_bus
 from tests.support.daemon import Daemon, Launcher, fork
@@ -29,6 +31,23 @@ async def endpoint(data_dir: Path) -> AsyncIterator[RunningBus]:
 def server(endpoint: RunningBus) -> Node:
     """The internals of the node at `endpoint`."""
     return endpoint.node
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shared_bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RunningBus]:
+    """One in-process bus for a module's tests that change only their own rooms.
+
+    The node runs in the module's event loop, so the tests and their fixtures need `loop_scope="module"`.
+    """
+    data_dir = tmp_path_factory.mktemp("shared") / "data"
+    async with run_bus(data_dir, users=["ada", "bob", "eve", "mallory", "rex"]) as bus:
+        yield bus
+
+
+@pytest.fixture
+def room_name() -> str:
+    """A room name that no other test uses on `shared_bus`."""
+    return f"ops-{secrets.token_hex(4)}"
 
 
 @pytest.fixture

@@ -17,6 +17,7 @@ from tests.support.builders import (
     salt,
     user,
 )
+from tests.support.caching import build_once
 from unibus._errors import HeadConflictError, LogForkedError, MalformedRecordError, WrongBusError
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError, UnknownUserError
@@ -41,6 +42,7 @@ Forge = Callable[[RoomBuilder], SignedChange]
 
 
 @pytest.fixture
+@build_once
 def room() -> RoomBuilder:
     """Ada's room with Bob (member) and Rex (reader); Cyd and Dan are on the bus; Dan was removed; Eve was revoked."""
     dir_builder = DirectoryBuilder()

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
-from tests.support.bus import run_bus
-from tests.support.clients import TIMEOUT, BusEndpoint
+from tests.support.bus import RunningBus, run_bus
+from tests.support.clients import TIMEOUT
 from tests.support.node_options import node_options
 from tests.support.restore import restore_backdated
 from tests.support.stored_frames import files_containing, read_frame
@@ -27,6 +28,8 @@ from unibus.server.daemon.node import Node, open_node
 from unibus.server.data_dir import MESSAGES_DIR
 from unibus.server.services.erasure import ERASURES_FILE
 
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
 
 @dataclass
 class Scenario:
@@ -39,15 +42,14 @@ class Scenario:
     eve: Room
 
 
-@pytest.fixture
-async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[Scenario]:
-    await endpoint.bootstrap("bob", "eve")
+@pytest_asyncio.fixture(loop_scope="module")
+async def scenario(shared_bus: RunningBus, room_name: str) -> AsyncIterator[Scenario]:
     async with AsyncExitStack() as stack:
-        ada, bob, eve = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "bob", "eve")]
-        room = await ada.create_room("ops")
+        ada, bob, eve = [await stack.enter_async_context(shared_bus.connect_as(name)) for name in ("ada", "bob", "eve")]
+        room = await ada.create_room(room_name)
         await room.add("bob")
         await room.add("eve")
-        yield Scenario(server, ada, room, await bob.room("ops"), await eve.room("ops"))
+        yield Scenario(shared_bus.node, ada, room, await bob.room(room_name), await eve.room(room_name))
 
 
 def fail(rejection: RejectedFrame) -> None:
@@ -73,7 +75,8 @@ async def forge(room: Room, message: Message, **changes: object) -> None:
     await room._log.append(lambda: body.model_copy(update=changes))  # noqa: SLF001 - the public API cannot lie
 
 
-async def test_deleted_frames_are_erased_without_false_alarms(scenario: Scenario, data_dir: Path) -> None:
+async def test_deleted_frames_are_erased_without_false_alarms(scenario: Scenario, shared_bus: RunningBus) -> None:
+    data_dir = shared_bus.data_dir
     first, kept, middle, also_kept, last = [(await send(scenario.bob, text))[0] for text in "abcde"]
     for message in (first, middle, last):
         frame = await read_frame(scenario.node, message.position.sequence)

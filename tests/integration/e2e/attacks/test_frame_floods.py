@@ -12,7 +12,8 @@ import pytest
 
 from tests.integration.e2e.attacks.poisoning import poison_key
 from tests.support.builders import identity
-from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.bus import RunningBus
+from tests.support.clients import TIMEOUT, tail
 from tests.support.internals import context_of, directory_of, state_of
 from tests.support.proxies import Proxy
 from unibus import Client, Room, connect
@@ -22,7 +23,8 @@ from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import Head
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.subjects import room_messages
-from unibus.server.daemon.node import Node
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 FRAMES = 200
 MAX_REQUEST_BYTES = 20_000  # enough to connect and read; one request per frame would take 100,000
@@ -64,13 +66,12 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
     ],
 )
 async def test_invalid_frames_do_not_amplify_requests(
-    server: Node, endpoint: BusEndpoint, kind: str, addresses: int, error: type[UnibusError] | None
+    shared_bus: RunningBus, room_name: str, kind: str, addresses: int, error: type[UnibusError] | None
 ) -> None:
-    await endpoint.bootstrap("bob", "mallory")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))
-        ada, mallory = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "mallory")]
-        room = await ada.create_room("ops", "since-join" if error is None else "shared")
+        ada, mallory = [await stack.enter_async_context(shared_bus.connect_as(name)) for name in ("ada", "mallory")]
+        room = await ada.create_room(room_name, "since-join" if error is None else "shared")
         for name in ("mallory", "bob") if error else ("mallory",):
             await room.add(name)
         mallory_room = await mallory.room(room.id)
@@ -83,7 +84,7 @@ async def test_invalid_frames_do_not_amplify_requests(
             await room.add("bob")
         await room.send("good morning")
 
-        proxies = [await stack.enter_async_context(Proxy(server.http_port)) for _ in range(addresses)]
+        proxies = [await stack.enter_async_context(Proxy(shared_bus.node.http_port)) for _ in range(addresses)]
         url = ",".join(proxy.url for proxy in proxies)
         bob = await stack.enter_async_context(connect(url, identity("bob")))
         reader = await stack.enter_async_context(tail(await bob.room(room.id)))

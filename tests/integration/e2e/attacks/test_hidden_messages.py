@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+import pytest_asyncio
 
 from tests.support.clients import BusEndpoint
 from tests.support.internals import session_of
@@ -17,15 +18,16 @@ from unibus.client._reading.history import HIDDEN_BUDGET
 from unibus.errors import LimitReachedError
 from unibus.model.headers import QUEUE_EVENT, add_headers, split_headers
 
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-@pytest.fixture
-async def rooms(endpoint: BusEndpoint) -> AsyncIterator[tuple[Room, Room]]:
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def rooms(shared_bus: BusEndpoint, room_name: str) -> AsyncIterator[tuple[Room, Room]]:
     """Ada's and Bob's views of a room that has one message of each."""
-    await endpoint.bootstrap("bob")
-    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
-        room = await ada.create_room("ops")
+    async with shared_bus.connect_as("ada") as ada, shared_bus.connect_as("bob") as bob:
+        room = await ada.create_room(room_name)
         await room.add("bob")
-        bobs = await bob.room("ops")
+        bobs = await bob.room(room_name)
         await room.send("first")
         await bobs.send("second")
         yield room, bobs
@@ -39,7 +41,7 @@ async def flood(room: Room, kind: str, frames: int, per_frame: int = 1, size: in
         await outbox.flush()
 
 
-@pytest.mark.parametrize("kind", ["future", QUEUE_EVENT])
+@pytest.mark.parametrize("kind", ["future", pytest.param(QUEUE_EVENT, marks=pytest.mark.extended)])
 async def test_flood_is_skipped_and_its_sender_named(
     rooms: tuple[Room, Room], kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -86,7 +88,7 @@ async def test_deleted_first_message_does_not_hide_a_flood(
 
 
 async def test_search_stops_but_never_with_an_empty_page(
-    endpoint: BusEndpoint, rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
+    shared_bus: BusEndpoint, rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (room, bobs), rejected = rooms, list[RejectedFrame]()
     monkeypatch.setattr("unibus.client._reading.history.HIDDEN_BUDGET", 0)
@@ -99,7 +101,7 @@ async def test_search_stops_but_never_with_an_empty_page(
 
     latest = await open_feed([room], "latest")
     assert [message.text async for message in latest.messages(rejected.append, follow=False)] == ["last"]
-    async with endpoint.connect_as("ada") as ada:
+    async with shared_bus.connect_as("ada") as ada:
         feed = RoomFeed(ada, room, Preferences(), warnings := Warnings(), lambda: None)
         await feed.close()
         assert [message.text for message in await feed.history(3)] == ["first", "second", "last"]

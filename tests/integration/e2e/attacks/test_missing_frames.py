@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
+from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
@@ -18,6 +20,8 @@ from unibus.client.messages import Position
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.subjects import STREAM
 from unibus.server.daemon.node import Node
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 Rejections = list[tuple[int, type[UnibusError]]]
 
@@ -51,8 +55,9 @@ class Scenario:
         by, room = by or self.ada, room or self.room
         return await inject_frame(self.node, room.id, by.user_id, frame)
 
-    async def assert_bob_reads(self, texts: list[str], expected_rejections: Rejections, room: str = "ops") -> None:
-        """Assert that bob gets exactly these messages and rejections."""
+    async def assert_bob_reads(self, texts: list[str], expected_rejections: Rejections, room: str = "") -> None:
+        """Assert that bob gets exactly these messages and rejections, by default in the scenario's room."""
+        room = room or self.room.name
         end = "the end"
         await (await self.ada.room(room)).send(end)
         async with tail(await self.bob.room(room)) as reader:
@@ -65,15 +70,14 @@ def rejections(reader: Tail) -> Rejections:
     return [(rejection.sequence, type(rejection.error)) for rejection in reader.rejected]
 
 
-@pytest.fixture
-async def scenario(server: Node, endpoint: BusEndpoint) -> AsyncIterator[Scenario]:
-    await endpoint.bootstrap("bob", "cyd")
+@pytest_asyncio.fixture(loop_scope="module")
+async def scenario(shared_bus: RunningBus, room_name: str) -> AsyncIterator[Scenario]:
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(TIMEOUT))
-        ada, bob = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "bob")]
-        room = await ada.create_room("ops")
+        ada, bob = [await stack.enter_async_context(shared_bus.connect_as(name)) for name in ("ada", "bob")]
+        room = await ada.create_room(room_name)
         await room.add("bob")
-        yield Scenario(server, endpoint, ada, bob, room)
+        yield Scenario(shared_bus.node, shared_bus, ada, bob, room)
 
 
 @pytest.mark.parametrize(("deleted", "detected_at"), [({0}, 1), ({1}, 2), ({1, 2}, 3), ({0, 1, 2, 3}, 4)], ids=str)
@@ -86,7 +90,7 @@ async def test_deleted_frames_are_reported(scenario: Scenario, deleted: set[int]
 
 
 async def test_live_reader_reports_a_gap(scenario: Scenario) -> None:
-    async with tail(await scenario.bob.room("ops"), "now") as reader:
+    async with tail(await scenario.bob.room(scenario.room.name), "now") as reader:
         while not reader.messages:  # only a received message proves that the consumer exists
             await scenario.room.send("are you there?")
         frames = await scenario.seal(4)
@@ -101,13 +105,13 @@ async def test_live_reader_reports_a_gap(scenario: Scenario) -> None:
 async def test_gap_between_client_runs_is_reported(scenario: Scenario, tmp_path: Path) -> None:
     state = tmp_path / "state.json"
     await scenario.room.send("m0")
-    async with scenario.endpoint.connect_as("bob", state) as bob, tail(await bob.room("ops")) as first:
+    async with scenario.endpoint.connect_as("bob", state) as bob, tail(await bob.room(scenario.room.name)) as first:
         await first.wait_for(1)
     lost, surviving = [await scenario.room.send(text) for text in ("m1", "m2")]
     await scenario.delete(lost)
     async with (
         scenario.endpoint.connect_as("bob", state) as bob,
-        tail(await bob.room("ops"), first.positions[-1]) as second,
+        tail(await bob.room(scenario.room.name), first.positions[-1]) as second,
     ):
         assert await second.wait_for(1) == ["m2"]
     assert rejections(second) == [(surviving.sequence, FrameMissingError)]
@@ -147,14 +151,17 @@ async def test_frame_moved_to_another_sender_is_rejected(scenario: Scenario) -> 
 async def test_retention_is_not_reported_as_a_gap(scenario: Scenario, tmp_path: Path) -> None:
     state = tmp_path / "state.json"
     positions = [await scenario.room.send(f"m{number} {'.' * 20_000}") for number in range(3)]
-    async with scenario.endpoint.connect_as("bob", state) as bob, tail(await bob.room("ops")) as first:
+    async with scenario.endpoint.connect_as("bob", state) as bob, tail(await bob.room(scenario.room.name)) as first:
         await first.wait_for(3)
     for number in range(3, 10):
         await scenario.room.send(f"m{number} {'.' * 20_000}")
     await scenario.room.set_retention(max_age=None, max_bytes=2**16)
     await scenario.room.set_retention(max_age=None, max_bytes=None)
     for since in ("start", positions[2]):
-        async with scenario.endpoint.connect_as("bob", state) as bob, tail(await bob.room("ops"), since) as second:
+        async with (
+            scenario.endpoint.connect_as("bob", state) as bob,
+            tail(await bob.room(scenario.room.name), since) as second,
+        ):
             assert [text[:2] for text in await second.wait_for(3)] == ["m7", "m8", "m9"]
         assert rejections(second) == []
 
@@ -171,16 +178,16 @@ async def test_late_joiner_sees_no_gap(scenario: Scenario) -> None:
 async def test_starting_mid_stream_is_not_a_gap(scenario: Scenario) -> None:
     positions = [await scenario.room.send(f"m{number}") for number in range(4)]
     for number, position in enumerate(positions[:-1]):
-        async with tail(await scenario.bob.room("ops"), position) as reader:
+        async with tail(await scenario.bob.room(scenario.room.name), position) as reader:
             assert await reader.wait_for(3 - number) == [f"m{later}" for later in range(number + 1, 4)]
         assert rejections(reader) == []
 
 
 async def test_two_clients_of_one_sender_cause_no_gap(scenario: Scenario) -> None:
     async with scenario.endpoint.connect_as("ada") as other:
-        other_room = await other.room("ops")
+        other_room = await other.room(scenario.room.name)
         for number in range(4):
             await asyncio.gather(scenario.room.send(f"one {number}"), other_room.send(f"two {number}"))
-    async with tail(await scenario.bob.room("ops")) as reader:
+    async with tail(await scenario.bob.room(scenario.room.name)) as reader:
         assert len(await reader.wait_for(8)) == 8
     assert rejections(reader) == []

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from yarl import URL
 
-from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from unibus import Client, Room
@@ -20,6 +19,7 @@ class BlobScenario:
     endpoint: BusEndpoint
     clients: Mapping[str, Client]
     rooms: Mapping[str, Room]
+    earlier_files: set[str]
 
     @property
     def room(self) -> str:
@@ -29,9 +29,8 @@ class BlobScenario:
         return self.endpoint.data_dir / "blobs" / "committed" / self.room / blob
 
     def stored_files(self) -> list[str]:
-        """List the files in the node's blob store."""
-        root = self.endpoint.data_dir / "blobs"
-        return sorted(str(path.relative_to(root)) for path in root.rglob("*") if path.is_file())
+        """List the files in the node's blob store, without those that earlier tests left."""
+        return sorted(_blob_files(self.endpoint) - self.earlier_files)
 
     async def request(
         self, handle: str, method: str, suffix: str, body: bytes = b"", headers: Mapping[str, str] | None = None
@@ -43,19 +42,24 @@ class BlobScenario:
 
 
 @asynccontextmanager
-async def blob_scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
+async def blob_scenario(endpoint: BusEndpoint, room_name: str) -> AsyncIterator[BlobScenario]:
+    """Create the room on a bus that has the four users."""
     async with (
-        run_bus(data_dir, users=["ada", "bob", "eve", "rex"]) as endpoint,
         endpoint.connect_as("ada") as ada,
         endpoint.connect_as("bob") as bob,
         endpoint.connect_as("eve") as eve,
         endpoint.connect_as("rex") as rex,
     ):
-        room = await ada.create_room("ops")
+        room = await ada.create_room(room_name)
         await room.add("bob")
         await room.add("rex", "reader")
-        rooms = {"ada": room, "bob": await bob.room("ops"), "rex": await rex.room("ops")}
-        yield BlobScenario(endpoint, {"ada": ada, "bob": bob, "eve": eve, "rex": rex}, rooms)
+        rooms = {"ada": room, "bob": await bob.room(room_name), "rex": await rex.room(room_name)}
+        yield BlobScenario(endpoint, {"ada": ada, "bob": bob, "eve": eve, "rex": rex}, rooms, _blob_files(endpoint))
+
+
+def _blob_files(endpoint: BusEndpoint) -> set[str]:
+    root = endpoint.data_dir / "blobs"
+    return {str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()}
 
 
 def list_names(path: Path) -> list[str]:

@@ -5,7 +5,7 @@ import io
 import json
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import Awaitable
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 from pathlib import Path
@@ -13,7 +13,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
+from tests.integration.e2e.blobs.scenario import BlobScenario, list_names
 from tests.support.builders import identity
 from tests.support.internals import context_of, directory_of, state_of
 from tests.support.seccomp import forbid_links
@@ -25,15 +25,11 @@ from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, Unib
 from unibus.model.api.schemas import UploadView
 from unibus.model.blobs import BlobManifest
 
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
 SIZES = [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 9_000_000]
 CIPHERTEXT = os.urandom(1000)
 BLOB_ID = b64u(sha256(CIPHERTEXT).digest())
-
-
-@pytest.fixture
-async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(data_dir) as scenario:
-        yield scenario
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -48,7 +44,7 @@ async def test_round_trip(scenario: BlobScenario, tmp_path: Path, size: int, for
     assert info.media_type == "application/pdf"
     assert await scenario.rooms["bob"].get_blob(blob, tmp_path / "target") == info
     assert (tmp_path / "target").read_bytes() == data
-    assert list_names(tmp_path) == ["data", "source", "target"]
+    assert list_names(tmp_path) == ["source", "target"]
     on_disk = scenario.endpoint.bytes_on_disk()
     assert b"report.pdf" not in on_disk
     assert size < 100 or data[:100] not in on_disk
@@ -73,7 +69,7 @@ async def test_download_works_without_hard_links(scenario: BlobScenario, tmp_pat
     with ThreadPoolExecutor(1) as executor:  # the seccomp filter is discarded with this thread
         await asyncio.get_running_loop().run_in_executor(executor, asyncio.run, fetch())
     assert (tmp_path / "target").read_bytes() == b"for the stick"
-    assert list_names(tmp_path) == ["data", "target"]
+    assert list_names(tmp_path) == ["target"]
 
 
 async def test_identical_contents_get_different_ids(scenario: BlobScenario) -> None:

@@ -2,14 +2,14 @@
 
 import json
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from hashlib import sha256
 from itertools import product
 from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
+from tests.integration.e2e.blobs.scenario import BlobScenario, list_names
 from tests.support.builders import SIGNED_AT, seal_chunks
 from tests.support.gcm_collision import colliding_chunk
 from tests.support.internals import context_of, directory_of, state_of
@@ -22,15 +22,11 @@ from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import VerificationError
 from unibus.model.blobs import manifest_purpose
 
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
 CONTENT = b"x"
 ManifestFactory = Callable[[str], str]
 """Builds a manifest for `CONTENT` from the encoded blob key."""
-
-
-@pytest.fixture
-async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(data_dir) as scenario:
-        yield scenario
 
 
 async def store(scenario: BlobScenario, sealed: bytes, *messages: str, **changes: object) -> str:
@@ -125,4 +121,4 @@ async def test_blob_id_commits_to_the_key(scenario: BlobScenario, tmp_path: Path
     assert await store(scenario, sealed, manifest(size=16)(b64u(second_key))) == blob
     with pytest.raises(BlobInvalidError, match="another key"):
         await scenario.rooms["ada"].get_blob(blob, tmp_path / "again")
-    assert list_names(tmp_path) == ["data", "target"]
+    assert list_names(tmp_path) == ["target"]

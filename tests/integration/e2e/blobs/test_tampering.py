@@ -4,12 +4,12 @@ import asyncio
 import io
 import json
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
+from tests.integration.e2e.blobs.scenario import BlobScenario, list_names
 from tests.support.builders import seal_chunks, user
 from unibus._errors import BlobInvalidError
 from unibus.client._blobs.manifests import key_of
@@ -17,11 +17,7 @@ from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
 from unibus.errors import InvalidInputError, NotFoundError
 
-
-@pytest.fixture
-async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(data_dir) as scenario:
-        yield scenario
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 Tamper = Callable[[Path, Path], None]
@@ -97,7 +93,7 @@ async def test_server_tampering_is_detected_and_leaves_no_file(
     tamper(scenario.blob_dir(blob), scenario.blob_dir(other))
     with pytest.raises(BlobInvalidError, match=message):
         await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
-    assert list_names(tmp_path) == ["data"]
+    assert list_names(tmp_path) == []
     rejected: list[RejectedFrame] = []
     blobs = await scenario.rooms["bob"].blobs(on_rejected=rejected.append)
     assert len(blobs) + len(rejected) == 2
@@ -113,7 +109,7 @@ async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path:
         await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
     with pytest.raises(BlobInvalidError, match="does not match the blob id"):
         await scenario.rooms["bob"].get_blob(blob, io.BytesIO())
-    assert list_names(tmp_path) == ["data"]
+    assert list_names(tmp_path) == []
 
 
 async def test_blob_is_bound_to_its_room(scenario: BlobScenario) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario
 from tests.support.broker.harness import eventually
+from tests.support.bus import run_bus
 from unibus import Room
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.frames import FrameContent
@@ -20,7 +21,7 @@ MAX_AGE = 3600
 
 @pytest.fixture
 async def scenario(data_dir: Path) -> AsyncIterator[BlobScenario]:
-    async with blob_scenario(data_dir) as scenario:
+    async with run_bus(data_dir, users=["ada", "bob", "eve", "rex"]) as bus, blob_scenario(bus, "ops") as scenario:
         yield scenario
 
 
@@ -65,7 +66,7 @@ async def test_the_daemon_deletes_expired_blobs(data_dir: Path, monkeypatch: pyt
     ) -> BlobInfo:
         return await finish_upload(store, key, metadata, stored_at - MAX_AGE - 1, blob)
 
-    async with blob_scenario(data_dir) as scenario:
+    async with run_bus(data_dir, users=["ada", "bob", "eve", "rex"]) as bus, blob_scenario(bus, "ops") as scenario:
         room, other = scenario.rooms["ada"], await scenario.clients["ada"].create_room("unlimited")
         await room.put_blob(io.BytesIO(b"x"), "new")
         monkeypatch.setattr(FileBlobStore, "finish_upload", finish_earlier)

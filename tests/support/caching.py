@@ -1,0 +1,23 @@
+"""Build test data once per process."""
+
+import pickle
+from collections.abc import Callable
+from functools import cache, wraps
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def build_once(build: Callable[[], T]) -> Callable[[], T]:
+    """Cache the result of `build`, and give every caller a copy that it may change."""
+
+    @cache
+    def pickled() -> bytes:
+        return pickle.dumps(build())
+
+    @wraps(build)
+    def copy() -> T:
+        value: T = pickle.loads(pickled())  # noqa: S301 - our own data
+        return value
+
+    return copy

@@ -11,6 +11,8 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-dep
 PACKAGES := tests/debian-packages.txt
 HOST_PACKAGES := tests/debian-packages-hosts.txt
 NOT_LONG := not slow and not large and not deploy and not chaos and not faults and not desktop and not container and not release
+# What `make test` collects. Importing all of tests/system, only to deselect it, would slow every worker's start.
+QUICK_PATHS = $(filter-out tests/system/,$(dir $(wildcard tests/*/__init__.py))) $(shell grep -rl --include='*.py' mark.smoke tests/system)
 # Containers often disable the bytecode cache, which would make every daemon that a test starts recompile unibus.
 export PYTHONDONTWRITEBYTECODE :=
 
@@ -35,10 +37,11 @@ $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	$(PIP) --editable .
 	@touch $@
 
-# The development tools, in addition.
+# The development tools, in addition. Without the bytecode, every test worker would compile unibus for itself.
 $(STAMP): requirements.lock pyproject.toml $(BROKEN)
 	@$(MAKE) --no-print-directory $(RUNTIME)
 	$(PIP) --no-compile --require-hashes -r requirements.lock
+	$(BIN)/python -m compileall -q -j 0 src
 	@touch $@
 
 install: $(RUNTIME) ## install the programs into .venv, without the development tools
@@ -47,12 +50,12 @@ run: $(RUNTIME) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
 test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and not extended and $(NOT_LONG)"
+	tests/run-in-memory 3 $(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and not extended and $(NOT_LONG)" $(QUICK_PATHS)
 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	$(BIN)/python -m pytest -n 5 --dist worksteal -m "(system or extended) and $(NOT_LONG)"
+	tests/run-in-memory 8 $(BIN)/python -m pytest -n 5 --dist worksteal -m "(system or extended) and $(NOT_LONG)"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data; too long for CI
 	@tests/install-packages $(PACKAGES)

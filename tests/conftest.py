@@ -12,14 +12,37 @@ from hypothesis import HealthCheck, settings
 
 from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
-# These need nothing that `make test` lacks, but it has to finish in five minutes on two cores.
-EXTENDED = tuple(
-    f"tests/integration/{path}"
-    for path in (
-        *("e2e/blobs/", "e2e/daemon/", "e2e/signals/", "server/store/"),
-        *("server/broker/attacks/", "server/broker/process/", "server/broker/stream/", "server/broker/test_"),
-        *("programs/test_bot.py", "programs/test_queue.py"),
-    )
+# These need nothing that `make test` lacks, but it has no time for them. It keeps an end-to-end path for every feature,
+# and the tests of revocation, forgery and data loss. Each entry is the start of a test's id.
+EXTENDED = (
+    "tests/integration/client/http/test_hostile_responses.py",
+    "tests/integration/client/nats/test_hostile_nats.py",
+    "tests/integration/e2e/attacks/test_frame_floods.py",
+    "tests/integration/e2e/attacks/test_hostile_headers.py",
+    "tests/integration/e2e/attacks/test_old_commands.py::test_command_age",
+    "tests/integration/e2e/blobs/",
+    "tests/integration/e2e/daemon/",
+    "tests/integration/e2e/devices/test_total_quota.py",
+    "tests/integration/e2e/messaging/test_api_misuse.py",
+    "tests/integration/e2e/signals/",
+    "tests/integration/programs/test_bot.py",
+    "tests/integration/programs/test_queue.py",
+    "tests/integration/server/broker/attacks/",
+    "tests/integration/server/broker/auth/test_login_limits.py",
+    "tests/integration/server/broker/process/",
+    "tests/integration/server/broker/stream/",
+    "tests/integration/server/broker/test_",
+    "tests/integration/server/daemon/test_broker_audit.py",
+    "tests/integration/server/http/connections/test_disconnects.py",
+    "tests/integration/server/http/connections/test_floods.py",
+    "tests/integration/server/http/connections/test_slow_readers.py",
+    "tests/integration/server/http/test_page_size.py",
+    "tests/integration/server/store/",
+    "tests/unit/client/test_exclusion_properties.py::TestExclusionMachine",
+    "tests/unit/model/test_room_properties.py",
+    "tests/unit/server/store/sqlite/test_model.py",
+    "tests/unit/test_advised_commands.py",
+    "tests/unit/test_layers.py",
 )
 
 # A shell script's background jobs ignore these signals, and processes started by tests would inherit that.

@@ -128,7 +128,8 @@ async def test_download_never_overwrites(scenario: BlobScenario, tmp_path: Path)
     blob = (await scenario.rooms["ada"].put_blob(io.BytesIO(b"new"), "x")).id
     (tmp_path / "target").write_bytes(b"old")
     (tmp_path / "link").symlink_to(tmp_path / "nowhere")
-    for name in ("target", "link", "data", "missing/target"):
+    (tmp_path / "directory").mkdir()
+    for name in ("target", "link", "directory", "missing/target"):
         with pytest.raises(InvalidInputError):
             await scenario.rooms["bob"].get_blob(blob, tmp_path / name)
     assert (tmp_path / "target").read_bytes() == b"old"

@@ -265,6 +265,38 @@ async def test_known_devices_are_merged_and_outlast_a_rollback(path: Path) -> No
     assert running.known_devices == TrustStore(path).known_devices == {"a", "b"}
 
 
+def stamp_files(path: Path) -> dict[Path, int]:
+    return {file: file.stat().st_mtime_ns for file in path.parent.iterdir()}
+
+
+async def test_unchanged_state_is_not_written_again(path: Path) -> None:
+    idle = await asyncio.to_thread(create_store, path, directory=head(5))
+    for file in stamp_files(path):
+        os.utime(file, ns=(0, 0))
+    idle.mark_dirty()
+    await idle.save()
+    assert set(stamp_files(path).values()) == {0}
+
+
+async def test_unchanged_process_sees_what_another_has_written(path: Path) -> None:
+    idle = await asyncio.to_thread(create_store, path, directory=head(5))
+    other = TrustStore(path)
+    other.record_known_devices(["a"])
+    other.accept_rollback({"directory"}, TrustStore())
+    await other.save()
+    idle.mark_dirty()
+    await idle.save()
+    assert (idle.known_devices, idle.generation, idle.heads) == ({"a"}, 1, {})
+
+
+async def test_unchanged_state_replaces_a_deleted_file(path: Path) -> None:
+    idle = await asyncio.to_thread(create_store, path, directory=head(5))
+    os.unlink(path)  # noqa: PTH108
+    idle.mark_dirty()
+    await idle.save()
+    assert TrustStore(path).heads == {"directory": head(5)}
+
+
 def test_replay_state_is_persisted(path: Path) -> None:
     trust_store = create_store(path)
     trust_store.get_replay_state("a" * 26).last_sequence = 7

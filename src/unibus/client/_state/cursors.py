@@ -102,7 +102,8 @@ class DurableCursor:
 
     def _write(self) -> None:
         with self._write_lock:
-            if (bookmark := self.bookmark) and bookmark != self._saved:
+            bookmark = self.bookmark  # the event loop may advance it meanwhile
+            if bookmark and bookmark != self._saved:
                 _FORMAT.save(self._path, bookmark._asdict())
                 self._saved = bookmark
 

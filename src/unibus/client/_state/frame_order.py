@@ -51,7 +51,8 @@ class OrderTracker:
 
     def record(self, envelope: Envelope, sent_at: int, cursor: SessionCursor | None) -> bool:
         """Advance `cursor` past a validly signed frame, even a rejected one. Return whether it is out of order."""
-        key, counter = (envelope.device.nkey, envelope.session), envelope.counter
+        key = (envelope.device.nkey, envelope.session)
+        counter = envelope.counter
         if cursor is None or counter >= cursor.counter:
             cursor = SessionCursor(counter, sent_at)
         evicted_sender = self._sessions.put(key, cursor)

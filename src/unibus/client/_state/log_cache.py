@@ -60,7 +60,8 @@ class LogCache:
         """Return the saved state of a log, if it is authentic and, for a room, was verified against `directory`."""
         try:
             with self._path(log).open("rb", buffering=0) as file:
-                mac, payload = file.read(_MAC_BYTES), file.read()
+                mac = file.read(_MAC_BYTES)
+                payload = file.read()
             if not hmac.compare_digest(mac, self._mac(log, payload)):
                 return None
             directory_head, state = _ModelUnpickler(io.BytesIO(payload)).load()

@@ -92,7 +92,8 @@ class SessionWindow:
             self.max_counter = other.max_counter
         elif -shift < COUNTER_WINDOW:  # counters are untrusted, and shifting by 2**32 would build a 512 MiB integer
             self.bitmap = (self.bitmap | other.bitmap << -shift) & _MASK
-        self.sequence, self.sent_at = max(self.sequence, other.sequence), max(self.sent_at, other.sent_at)
+        self.sequence = max(self.sequence, other.sequence)
+        self.sent_at = max(self.sent_at, other.sent_at)
         for counter, sequence in other.sequences.items():
             self.sequences.setdefault(counter, sequence)
         while len(self.sequences) > COUNTER_WINDOW:
@@ -120,8 +121,9 @@ class ReplayState:
         Raises:
             FrameReplayedError: The frame is a replay.
         """
-        sender, session, counter = envelope.device.nkey, envelope.session, envelope.counter
-        window = self._sessions.get((sender, session))
+        sender = envelope.device.nkey
+        counter = envelope.counter
+        window = self._sessions.get((sender, envelope.session))
         # A new frame belongs after everything received before. If the server gives it an older sequence, treat it as
         # the newest anyway, so that a replay cannot pass as a rereading of history.
         effective_sequence = inf if live_after is not None and sequence <= live_after else sequence
@@ -217,7 +219,8 @@ class ReplayState:
             sequences.setdefault(sender, []).extend(window.sequences.values())
         since = {sender: min(sorted(numbers)[-MAX_SAVED_SEQUENCES:]) for sender, numbers in sequences.items()}
         sessions: dict[str, list[list[object]]] = {}
-        for (sender, session), window in self._sessions.items():
+        # Sorted, so that processes with the same state do not keep rewriting each other's file.
+        for (sender, session), window in sorted(self._sessions.items(), key=itemgetter(0)):
             fields = [
                 b64u(session),
                 window.max_counter,

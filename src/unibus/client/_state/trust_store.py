@@ -142,7 +142,9 @@ class TrustStore:
         """Record a verified head with its `changed_roles` and `level`, if it is newer than the stored one."""
         stored_head = self.heads.get(log)
         if head.sequence > (stored_head.sequence if stored_head else 0):
-            self.heads[log], self.changed_roles[log], self.levels[log] = head, changed_roles or {}, level
+            self.heads[log] = head
+            self.changed_roles[log] = changed_roles or {}
+            self.levels[log] = level
             self._dirty = True
 
     def accept_rollback(self, logs: Collection[str], server: "TrustStore") -> None:
@@ -224,7 +226,8 @@ class TrustStore:
         for url, urls in peers.items():
             recorded_at, recorded = self._peers.get(url, (0, []))
             if urls != recorded:
-                self._peers[url], self._dirty = (max(now, recorded_at + 1), urls), True
+                self._peers[url] = (max(now, recorded_at + 1), urls)
+                self._dirty = True
 
     def record_known_devices(self, nkeys: Iterable[str]) -> None:
         """Add to `known_devices`."""
@@ -232,7 +235,7 @@ class TrustStore:
         self._dirty = True
 
     def mark_dirty(self) -> None:
-        """Make the next `save` write the file."""
+        """Make the next `save` look for changes."""
         self._dirty = True
 
     async def save(self) -> None:
@@ -260,8 +263,11 @@ class TrustStore:
 
     def _write(self, path: Path, content: bytes, expected: bytes | None) -> bytes:
         """Write `content`, merged with the file if that is not as `expected`. It must not touch the live state."""
+        if content == expected and _read(path) == expected:
+            return content  # without the lock, since taking it writes to the disk too
         with _locked(path, self._lock_timeout):
-            if (current := _read(path)) != expected:
+            current = _read(path)
+            if current != expected:
                 merged = TrustStore()
                 merged.bus = self.bus
                 merged._merge(_parse(path, content))
@@ -294,11 +300,15 @@ class TrustStore:
 
     def reload(self) -> None:
         """Merge what other processes have written since the last access. See `save` for the errors."""
-        if self._path is None or (content := _read(self._path)) == self._content:
+        if self._path is None:
+            return
+        content = _read(self._path)
+        if content == self._content:
             return
         dirty = self._dirty
         self._merge(_parse(self._path, content))
-        self._content, self._dirty = content, dirty
+        self._content = content
+        self._dirty = dirty
 
     def _merge(self, other: _State) -> None:
         if other.bus is not None and other.bus != self.bus:
@@ -319,7 +329,8 @@ class TrustStore:
         for log, head in other.heads.items():
             # On equal sequences keep the other process's head, so that the next sync detects a fork.
             if log not in self.heads or head.sequence >= self.heads[log].sequence:
-                self.heads[log], self.changed_roles[log] = head, other.changed_roles.get(log, {})
+                self.heads[log] = head
+                self.changed_roles[log] = other.changed_roles.get(log, {})
                 self.levels[log] = other.levels.get(log, 1)
         self.revocation = max(self.revocation, other.revocation)
         for log, revocation in other.settled_revocations.items():
@@ -329,8 +340,13 @@ class TrustStore:
         self.fork_evidence.merge(other.fork_evidence)
 
     def _forget_logs(self) -> None:
-        self.heads, self.changed_roles, self._settled_revocations, self._rooms = {}, {}, {}, {}
-        self.revocation, self.fork_evidence, self.levels = NO_REVOCATION, ForkEvidence(), {}
+        self.heads = {}
+        self.changed_roles = {}
+        self.levels = {}
+        self.revocation = NO_REVOCATION
+        self.fork_evidence = ForkEvidence()
+        self._settled_revocations = {}
+        self._rooms = {}
         for replay_state in self._replay_states.values():
             replay_state.clear_heads()
 
@@ -388,16 +404,17 @@ def _parse_members(members: dict[str, Any]) -> _State:
     def pop_object(name: str) -> dict[str, Any]:
         return _parse_object(members.pop(name, {}))
 
-    if not isinstance(bus := members.pop("bus"), str) or "heads" not in members:
+    bus = members.pop("bus")
+    if not isinstance(bus, str) or "heads" not in members:
         raise InvalidInputError("malformed state: expected a bus and heads")
     return _State(
-        bus,
-        {log: Head(int(seq), unb64u(str(digest), size=32)) for log, (seq, digest) in pop_object("heads").items()},
-        {room: load_replay_state(entry) for room, entry in pop_object("replay_states").items()},
-        _parse_revocation(members.pop("revocation", NO_REVOCATION)),
-        {log: int(str(sequence)) for log, sequence in pop_object("settled_revocations").items()},
-        {check_room_id(room): _parse_room(entry) for room, entry in pop_object("rooms").items()},
-        load_fork_evidence(members.pop("fork_evidence", [])),
+        bus=bus,
+        heads={log: Head(int(seq), unb64u(str(digest), size=32)) for log, (seq, digest) in pop_object("heads").items()},
+        replay_states={room: load_replay_state(entry) for room, entry in pop_object("replay_states").items()},
+        revocation=_parse_revocation(members.pop("revocation", NO_REVOCATION)),
+        settled_revocations={log: int(str(sequence)) for log, sequence in pop_object("settled_revocations").items()},
+        rooms={check_room_id(room): _parse_room(entry) for room, entry in pop_object("rooms").items()},
+        fork_evidence=load_fork_evidence(members.pop("fork_evidence", [])),
         fallback=_parse_fallback(members.pop("fallback", (0, False))),
         peers={url: _parse_peers(entry) for url, entry in pop_object("peers").items()},
         generation=int(str(members.pop("generation", 0))),

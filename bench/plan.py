@@ -37,6 +37,9 @@ class Plan:
     idle_window: float = 120.0  # seconds; nats-server compacts its Raft logs every two minutes
     idle_rounds: int = 1
     ages: tuple[int, ...] = (1, 10)  # multiples of the history that row 18 describes
+    household_window: float = 60.0  # seconds
+    week_rooms: int = 50
+    week_messages: int = 20_000  # in all of them
 
 
 QUICK = Plan(
@@ -69,4 +72,7 @@ QUICK = Plan(
     finished_jobs=5000,
     idle_window=15.0,
     ages=(1,),
+    household_window=10.0,
+    week_rooms=10,
+    week_messages=2000,
 )

@@ -22,5 +22,7 @@ ROWS = {
     19: ["submit"],
     20: ["signal"],
     21: ["idle_bot"],
+    22: ["household"],
+    23: ["busy_week"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23}  # --quick runs these only if --rows names them

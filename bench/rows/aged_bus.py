@@ -1,6 +1,5 @@
 """The traffic and CPU time of `unibus send` and `tail` on a bus with a long history, compared with a fresh bus."""
 
-import resource
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager
@@ -15,6 +14,7 @@ from tests.support.world import World
 from bench.harness import REPORTED, Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.commands import CommandLine
+from bench.support.counters import children_cpu_seconds
 from bench.support.datasets import index_entries, write_store
 from bench.support.processes import daemon, make_directory
 from bench.support.round_trips import RoundTripCounter
@@ -74,14 +74,9 @@ class AgedBus:
         arguments, lines = COMMANDS[command]
         options = () if saved_state else (f"--state={self.directory / secrets.token_hex(8)}",)
         self.counter.reset()
-        before = _children_cpu_seconds()
+        before = children_cpu_seconds()
         await self.cli.time(*options, *arguments, lines=lines)
-        return self.counter.bytes / 1000, 1000 * (_children_cpu_seconds() - before)
-
-
-def _children_cpu_seconds() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
+        return self.counter.bytes / 1000, 1000 * (children_cpu_seconds() - before)
 
 
 @asynccontextmanager

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import resource
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +19,12 @@ def cpu_seconds(pids: Sequence[int]) -> float:
     """Return the CPU time of the threads that are still running."""
     threads = (thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir())
     return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1e9
+
+
+def children_cpu_seconds() -> float:
+    """Return the CPU time of the child processes that have exited."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 def sent_bytes(pids: Sequence[int]) -> int:

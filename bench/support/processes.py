@@ -44,7 +44,7 @@ async def run_until_ready(arguments: Sequence[str], marker: str, log_file: Path)
 
 @asynccontextmanager
 async def run_process(
-    arguments: Sequence[str], log_file: Path, cwd: Path | None = None
+    arguments: Sequence[str], log_file: Path, cwd: Path | None = None, env: Mapping[str, str] | None = None
 ) -> AsyncIterator[asyncio.subprocess.Process]:
     with log_file.open("wb") as stderr:
         process = await asyncio.create_subprocess_exec(
@@ -53,7 +53,7 @@ async def run_process(
             stdout=asyncio.subprocess.PIPE,
             stderr=stderr,
             cwd=cwd,
-            env={},  # ignore any UNIBUS_* settings of the caller
+            env=env or {},  # ignore any UNIBUS_* settings of the caller
         )
     try:
         yield process

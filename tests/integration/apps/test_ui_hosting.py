@@ -330,8 +330,10 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
 
         await until(is_refused)
         assert (await fetch(other, "POST", files, data=b"a"))[0] == 200
-        monkeypatch.setattr(spool, "MAX_TOTAL_BYTES", hosting.MAX_RUNNING_TRANSFERS * size)
-        assert (await fetch(other, "POST", files, data=b"a"))[0] == 503
+        # Only the bytes that have arrived count: one for each running upload.
+        monkeypatch.setattr(spool, "MAX_TOTAL_BYTES", hosting.MAX_RUNNING_TRANSFERS + 1)
+        assert (await fetch(other, "POST", files, data=b"a"))[0] == 200
+        assert (await fetch(other, "POST", files, data=b"ab"))[0] == 503
 
     first, *_, last = [await room.send("@other ".ljust(HOSTED_RECENT_BYTES // 2, "a")) for _ in range(4)]
     state = await wait_state(other, lambda state: state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}")
@@ -345,6 +347,46 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
     await (await room.history(1))[0].delete()
     state = await wait_state(other, lambda state: state["rooms"][0]["deleted"])
     assert state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}"
+
+
+async def test_another_event_stream_ends_the_oldest(site: Site) -> None:
+    browser = await site.join("tabs")
+    async with AsyncExitStack() as stack:
+        count = hosting.MAX_EVENT_STREAMS + 1
+        oldest, *others = [await stack.enter_async_context(browser.get("/api/events")) for _ in range(count)]
+        with pytest.raises(ClientError):
+            await oldest.read()
+        await call(browser, "preferences/set_theme", theme="dark")
+        for stream in others:
+            await stream.content.readuntil(b'"dark"')
+
+
+async def test_searches_take_turns_and_let_other_requests_pass(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    browser = await site.join("seeker")
+    room = await site.ada.create_room("archive")
+    await room.add("seeker")
+    await wait_state(browser, lambda state: state["rooms"] and state["rooms"][0]["loaded"])
+    started: asyncio.Queue[None] = asyncio.Queue()
+    release = asyncio.Event()
+
+    async def read_slowly(*_: object, **_options: object) -> list[object]:
+        started.put_nowait(None)
+        await release.wait()
+        return []
+
+    monkeypatch.setattr("unibus.client.room.Room.history", read_slowly)
+    paths = [f"rooms/{room.id}/search?query=a", f"rooms/{room.id}/messages/a?near=1.0&exhaustive=true"] * 2
+    searches = asyncio.gather(*(fetch(browser, "GET", path) for path in paths))
+    await started.get()
+    await call(browser, "preview", text="a")
+    release.set()
+    assert [status for status, _ in await searches] == [200, 404] * 2
+
+
+async def test_codes_for_another_browser_have_a_rate_limit(site: Site) -> None:
+    browser = await site.join("codes")
+    statuses = [(await fetch(browser, "POST", "browsers/add"))[0] for _ in range(2 * ATTEMPT_BURST)]
+    assert set(statuses) == {200, 429}
 
 
 async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,16 +34,21 @@ from unibus.apps.ui.public import (
     route_of,
     with_cookie,
 )
-from unibus.apps.ui.routes.table import BROWSER, SPOOL
+from unibus.apps.ui.rendering.worker import RenderQuota
+from unibus.apps.ui.routes.table import BROWSER, RENDER_QUOTA, SPOOL
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
 from unibus.apps.ui.trust import explain_plainly
 from unibus.errors import InvalidInputError, KeyStoreError, TooLargeError, UnibusError
 
 # For each user.
-MAX_OPEN_REQUESTS = 48
-MAX_RUNNING_REQUESTS, MAX_RUNNING_TRANSFERS = 4, 2  # the others wait
 MAX_BODY_BYTES = 64 * 1024  # except for files
+MAX_OPEN_REQUESTS = 48
+MAX_EVENT_STREAMS = 10  # one for each open page
+# Requests beyond these wait.
+MAX_RUNNING_REQUESTS = 4
+MAX_RUNNING_TRANSFERS = 2
+MAX_RUNNING_SEARCHES = 1  # they decrypt thousands of messages on the event loop
 _SPENT = "this link has been used, or has expired: ask the person who invited you for a new one"
 _log = logging.getLogger(__name__)
 
@@ -88,6 +93,9 @@ class HostedAccess(PublicAccess):
         self._spool = spool
         self._requests = asyncio.Semaphore(MAX_RUNNING_REQUESTS)
         self._transfers = asyncio.Semaphore(MAX_RUNNING_TRANSFERS)
+        self._searches = asyncio.Semaphore(MAX_RUNNING_SEARCHES)
+        self._render_quota = RenderQuota()
+        self._streams: list[web.Request] = []  # oldest first
 
     def find(self, token: str) -> Browser | None:
         """Look up a browser by its session token. A damaged file, which `run` reports, stops only its own user."""
@@ -116,16 +124,39 @@ class HostedAccess(PublicAccess):
     async def _dispatch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if len(self._in_flight) > MAX_OPEN_REQUESTS:
             raise web.HTTPServiceUnavailable(text="too much is going on at once: close other tabs, and try again")
-        request[SPOOL], route = self._spool, route_of(request)
+        request[SPOOL] = self._spool
+        request[RENDER_QUOTA] = self._render_quota
+        route = route_of(request)
+        if route == "browsers/add":
+            charge(self._attempts, route)  # it syncs a file, which blocks the event loop
         with _plain_errors():
             self.pairings.set_invited(invited=False)  # a cookie has arrived, so the link has done its job
             if route == "events":
-                return await handler(request)
-            async with self._transfers if route.startswith("rooms/{room}/files") else self._requests:
+                return await self._stream_events(request, handler)
+            async with self._choose_queue(request):
                 response = await handler(request.clone(client_max_size=MAX_BODY_BYTES))
         await response.prepare(request)
         await response.write_eof()  # here, so that a response that nobody reads counts as open
         return response
+
+    def _choose_queue(self, request: web.Request) -> asyncio.Semaphore:
+        route = route_of(request)
+        if route.startswith("rooms/{room}/files"):
+            return self._transfers
+        if route == "rooms/{room}/search" or request.query.get("exhaustive", "false") != "false":
+            return self._searches
+        return self._requests
+
+    async def _stream_events(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """End the oldest streams instead of refusing a new one: a phone that changes networks leaves dead ones."""
+        self._streams.append(request)
+        for stream in self._streams[:-MAX_EVENT_STREAMS]:
+            if stream.transport is not None:
+                stream.transport.abort()
+        try:
+            return await handler(request)
+        finally:
+            self._streams.remove(request)
 
 
 class Host:
@@ -161,7 +192,8 @@ class Host:
     async def running(self) -> AsyncIterator[None]:
         """Serve the users for the duration of the block. They start at once, because the bus may be down."""
         for profile in hosted_profiles(self._profile):
-            with self._reporting(invite := profile.identity.stem):
+            invite = profile.identity.stem
+            with self._reporting(invite):
                 self._user_ids[invite] = load_identity(profile.identity).device.nkey
                 self._serve(invite)
         watcher = asyncio.create_task(self._watch(), name="hosted users")
@@ -182,7 +214,8 @@ class Host:
 
     def _serve(self, invite: str) -> HostedAccess:
         if invite not in self.users:
-            profile, origin = hosted_profile(self._profile, invite), self._options.origin
+            profile = hosted_profile(self._profile, invite)
+            origin = self._options.origin
             pairings = HostedPairings(profile)
             sender = PushSender(pairings.publish(origin), origin, self._options.push_services)
             self.users[invite] = HostedAccess(Session(Account(profile), self._owner), pairings, sender, self._spool)
@@ -231,7 +264,8 @@ class Host:
         return access
 
     async def _stop(self, invite: str) -> None:
-        if access := self.users.pop(invite, None):
+        access = self.users.pop(invite, None)
+        if access is not None:
             access.disconnect()
             await cancel_tasks(self._tasks.pop(invite))
 
@@ -255,7 +289,8 @@ class Host:
 
     async def _admit(self, token: DecodedToken) -> HostedAccess:
         """Join the bus as the invite's user. After an interruption at any step, this can be repeated."""
-        profile, client = hosted_profile(self._profile, token.id), self._owner.client
+        profile = hosted_profile(self._profile, token.id)
+        client = self._owner.client
         async with self._admitting:
             await client.users()
             directory = client.admin.directory
@@ -266,7 +301,8 @@ class Host:
                 hosted = [user_id for user_id in self._user_ids.values() if _is_held(directory, user_id)]
                 if len(hosted) >= self._options.host_users:
                     raise web.HTTPConflict(text=f"this site is full, with {len(hosted)} people: ask whoever runs it")
-                identity = (load_identity if profile.identity.exists() else new_identity)(profile.identity)
+                path = profile.identity
+                identity = load_identity(path) if path.exists() else new_identity(path)
                 self._user_ids[token.id] = identity.device.nkey
                 HostedPairings(profile).set_invited(invited=True)
                 tls = tls_context_for(profile)
@@ -293,7 +329,8 @@ class Host:
         with _plain_errors():
             token, _ = await self._check(request)
             access = await self._admit(token)
-            if cookie := access.pairings.redeem_invite():
+            cookie = access.pairings.redeem_invite()
+            if cookie:
                 return with_cookie(cookie, {})
         raise web.HTTPForbidden(text=_SPENT)
 

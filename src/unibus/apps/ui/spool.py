@@ -9,7 +9,8 @@ from typing import BinaryIO
 
 from aiohttp import web
 
-MAX_FILE_BYTES, MAX_TOTAL_BYTES = 2**28, 2**30
+MAX_FILE_BYTES = 2**28
+MAX_TOTAL_BYTES = 2**30
 MAX_TURNS = 3  # more than one user can take
 
 
@@ -23,18 +24,26 @@ class Spool:
     def __init__(self, directory: Path) -> None:
         self.turns = asyncio.Semaphore(MAX_TURNS)
         self._directory = directory
-        self._reserved = 0
+        self._reserved: dict[BinaryIO, int] = {}  # bytes
 
     @contextmanager
     def open(self, size: int) -> Iterator[BinaryIO]:
-        """Reserve `size` bytes, and yield a file for them."""
+        """Yield a file if `size` bytes would fit now. That reserves none, since an upload can declare any length."""
         if size > MAX_FILE_BYTES:
             raise web.HTTPRequestEntityTooLarge(0, 0, text=f"files here can have at most {MAX_FILE_BYTES >> 20} MiB")
-        if self._reserved + size > MAX_TOTAL_BYTES:
-            raise web.HTTPServiceUnavailable(text="this site is busy with other files: try again later")
-        self._reserved += size
-        try:
-            with tempfile.TemporaryFile(dir=self._directory) as file:
+        self._check_space(size)
+        with tempfile.TemporaryFile(dir=self._directory) as file:
+            self._reserved[file] = 0
+            try:
                 yield file
-        finally:
-            self._reserved -= size
+            finally:
+                del self._reserved[file]
+
+    def reserve(self, file: BinaryIO, size: int) -> None:
+        """Reserve `size` more bytes for an open file, before writing them."""
+        self._check_space(size)
+        self._reserved[file] += size
+
+    def _check_space(self, size: int) -> None:
+        if sum(self._reserved.values()) + size > MAX_TOTAL_BYTES:
+            raise web.HTTPServiceUnavailable(text="this site is busy with other files: try again later")

@@ -57,7 +57,8 @@ def render_body(
     """Render the start of a body. It is formatted only if it is declared as Markdown or JSON."""
     media_type = _media_type(content_type)
     text = data.decode(errors="surrogateescape")
-    text = text if literal else _COLOUR.sub("", text)
+    if not literal:
+        text = _COLOUR.sub("", text)
     if media_type == JSON and not literal and len(text) <= MAX_FORMATTED_CHARS:
         text = indent_json(text)
     shown, complete = _shorten(text, limits)
@@ -80,7 +81,7 @@ def unformat(text: str, content_type: str | None) -> str:
     if _media_type(content_type) == MARKDOWN:
         with suppress(Exception):  # as in `render_body`
             start = strip_markdown(start) or start
-    return start + "…" * (len(text) > MAX_UNFORMATTED_CHARS)
+    return f"{start}…" if len(text) > MAX_UNFORMATTED_CHARS else start
 
 
 def _media_type(content_type: str | None) -> str:
@@ -105,6 +106,5 @@ def _shorten(text: str, limits: Limits) -> tuple[str, bool]:
 def _format(text: str, media_type: str) -> str:
     if media_type == JSON:
         return render_code(text, "json")
-    if media_type == MARKDOWN and (formatted := render_markdown(text)):
-        return formatted
-    return f'<p class="plain">{render_plain(text)}</p>'
+    formatted = render_markdown(text) if media_type == MARKDOWN else None
+    return formatted or f'<p class="plain">{render_plain(text)}</p>'

@@ -14,9 +14,14 @@ _LANGUAGES = {"bash", "diff", "go", "javascript", "js", "json", "py", "python", 
 _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[\w.+-]+|\S')
 
 
+def can_highlight(code: str, language: str) -> bool:
+    """Return whether the language is known, and the code is short enough."""
+    return language in _LANGUAGES and len(code) <= MAX_HIGHLIGHTED_CHARS
+
+
 def render_code(code: str, language: str = "", label: str = "") -> str:
-    """Return a block of code as HTML, highlighted if the language is known."""
-    if language in _LANGUAGES and len(code) <= MAX_HIGHLIGHTED_CHARS:
+    """Return a block of code as HTML, highlighted if `can_highlight`."""
+    if can_highlight(code, language):
         markup = highlight(code, get_lexer_by_name(language, stripnl=False), HtmlFormatter(nowrap=True))
     else:
         markup = html.escape(code)
@@ -33,9 +38,13 @@ def indent_json(text: str) -> str:
         json.loads(text, parse_int=str)
     except (ValueError, RecursionError):
         return text
-    parts, depth = [], 0
+    parts = []
+    depth = 0
     for token in _JSON_TOKEN.findall(text):
-        depth += (token in {"{", "["}) - (token in {"}", "]"})
+        if token in {"{", "["}:
+            depth += 1
+        elif token in {"}", "]"}:
+            depth -= 1
         newline = "\n" + "  " * min(depth, MAX_INDENT_LEVELS)
         if token in {"{", "[", ","}:
             parts.append(token + newline)

@@ -15,9 +15,10 @@ from markdown_it import MarkdownIt
 from markdown_it.common.normalize_url import normalizeLink
 from markdown_it.token import Token
 
-from unibus.apps.ui.rendering.code import render_code
+from unibus.apps.ui.rendering.code import can_highlight, render_code
 
 MAX_TABLE_CELLS = 5_000
+MAX_HIGHLIGHTED_TOTAL = 4_000  # characters in all blocks of a message: highlighting is the slowest part of rendering
 _SYNTAX = str.maketrans("", "", string.punctuation + string.whitespace)
 _EMPHASIS = {"em", "s", "strong"}
 _WORD_BEFORE = re.compile(r"[\w/.=]\Z", re.ASCII)
@@ -49,7 +50,8 @@ def strip_markdown(text: str) -> str:
     parts = []
     for block in _SUMMARY_PARSER.parse(text):
         _undo_accidental_emphasis(block.children or [])
-        parts += [" " if token.tag == "br" else token.content for token in block.children or [block]] + [" "]
+        parts += [" " if token.tag == "br" else token.content for token in block.children or [block]]
+        parts.append(" ")
     return " ".join("".join(parts).split())
 
 
@@ -70,10 +72,14 @@ def render_markdown(text: str) -> str | None:
     tokens = _parse(text)
     if "".join(_shown_text(tokens)).translate(_SYNTAX) != text.translate(_SYNTAX):
         return None
+    highlighted = 0
     for token in tokens:
         if token.type == "fence":
-            language = token.info.strip()
-            _replace(token, render_code(token.content, language, label=language))
+            label = token.info.strip()
+            if can_highlight(token.content, label):
+                highlighted += len(token.content)
+            language = label if highlighted <= MAX_HIGHLIGHTED_TOTAL else ""
+            _replace(token, render_code(token.content, language, label))
         elif token.type == "list_item_open" and token.info:
             token.attrSet("value", token.info)
         elif token.children:
@@ -138,14 +144,16 @@ def _describe_links(tokens: list[Token]) -> None:
         if token.type == "link_open":
             start = index
         elif token.type == "link_close":
-            url, title = (str(tokens[start].attrs.get(name, "")) for name in ("href", "title"))
+            url = str(tokens[start].attrs.get("href", ""))
+            title = str(tokens[start].attrs.get("title", ""))
             label = "".join(part.content for part in tokens[start + 1 : index])
             _replace(tokens[start], _open_link(url))
             _replace(token, _close_link(url, label, title))
 
 
 def _replace(token: Token, markup: str) -> None:
-    token.type, token.content = "html_inline", markup
+    token.type = "html_inline"
+    token.content = markup
 
 
 def _host(url: str) -> str:

@@ -25,20 +25,27 @@ def _open_buffer(call: Call, size: int) -> AbstractContextManager[BinaryIO]:
     return cast("BinaryIO", tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES))
 
 
+def _reserve(call: Call, file: BinaryIO, size: int) -> None:
+    if call.session.hosted:
+        call.request[SPOOL].reserve(file, size)
+
+
 def _take_turn(call: Call) -> AbstractAsyncContextManager[None]:
     return call.request[SPOOL].turns if call.session.hosted else nullcontext()
 
 
 @routes.post("/api/rooms/{room}/files")
 async def _upload(call: Call) -> str:
-    room, name = call.room, call.request.query.get("name", "")
+    room = call.room
+    name = call.request.query.get("name", "")
     transfer = call.session.track_transfer(call.request.query.get("transfer", ""))
     size = call.request.content_length or 0
     try:
         with _open_buffer(call, size) as file, transfer as progress:
             while chunk := await asyncio.wait_for(call.request.content.read(CHUNK_BYTES), IDLE_TIMEOUT):
-                if call.session.hosted and file.tell() + len(chunk) > size:  # more than was reserved
+                if call.session.hosted and file.tell() + len(chunk) > size:
                     raise web.HTTPLengthRequired(text="an upload must declare its length, and not be compressed")
+                _reserve(call, file, len(chunk))
                 await asyncio.to_thread(file.write, chunk)
             file.seek(0)
             async with _take_turn(call):
@@ -62,6 +69,7 @@ async def _download(call: Call) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Type": media_type, "Content-Disposition": "attachment"})
     with _open_buffer(call, blob.size) as file, call.session.track_transfer(blob.id) as progress:
         async with _take_turn(call):
+            _reserve(call, file, blob.size)
             await room.get_blob(blob, file, progress=progress)
         file.seek(0)
         await response.prepare(call.request)

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from aiohttp import web
@@ -10,7 +9,8 @@ from aiohttp import web
 from unibus import Message, Position, QuestionState
 from unibus._util.text import MARKDOWN
 from unibus.apps.ui.rendering.body import choose_content_type
-from unibus.apps.ui.routes.table import Call, Params, PositionText, RouteTable
+from unibus.apps.ui.rendering.worker import run_job, take_slice
+from unibus.apps.ui.routes.table import RENDER_QUOTA, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
 from unibus.apps.ui.views.messages import (
     BodyView,
@@ -26,16 +26,21 @@ from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 
 MAX_LISTED = 100
 routes = RouteTable()
-_RENDERER = ThreadPoolExecutor(1, "render")  # the Markdown parser's link detection is not thread-safe
 _Result = TypeVar("_Result")
 
 
-async def _in_renderer(function: Callable[[], _Result]) -> _Result:
-    return await asyncio.get_running_loop().run_in_executor(_RENDERER, function)
+async def _in_renderer(call: Call, job: Callable[[], _Result]) -> _Result:
+    if call.session.hosted:
+        return await call.request[RENDER_QUOTA].run_job(job)
+    return await run_job(job)
 
 
 async def _render(call: Call, messages: list[Message]) -> list[MessageView]:
-    return await _in_renderer(lambda: message_views(messages, call.client))
+    remaining = message_views(messages, call.client)
+    views: list[MessageView] = []
+    while len(views) < len(messages):
+        views += await _in_renderer(call, lambda: take_slice(remaining))
+    return views
 
 
 class _Before(Params):
@@ -115,13 +120,13 @@ async def _get_message(call: Call, params: _Lookup) -> MessageView:
 @routes.get("/api/rooms/{room}/messages/{id}/body")
 async def _get_body(call: Call, params: _Lookup) -> BodyView:
     message = await call.feed.find(call.path("id"), params.near)
-    return await _in_renderer(lambda: expanded_view(message.data, message.content_type))
+    return await _in_renderer(call, lambda: expanded_view(message.data, message.content_type))
 
 
 @routes.get("/api/rooms/{room}/messages/{id}/source")
 async def _get_source(call: Call, params: _Lookup) -> SourceView:
     message = await call.feed.find(call.path("id"), params.near)
-    return await _in_renderer(lambda: source_view(message))
+    return await _in_renderer(call, lambda: source_view(message))
 
 
 @routes.get("/api/rooms/{room}/messages/{id}/data")
@@ -135,8 +140,8 @@ class _Preview(Params):
 
 
 @routes.post("/api/preview")
-async def _preview_markdown(_call: Call, params: _Preview) -> BodyView:
-    return await _in_renderer(lambda: expanded_view(params.text.encode(), MARKDOWN))
+async def _preview_markdown(call: Call, params: _Preview) -> BodyView:
+    return await _in_renderer(call, lambda: expanded_view(params.text.encode(), MARKDOWN))
 
 
 class _Search(_Before):
@@ -189,7 +194,7 @@ async def _send_message(call: Call, params: _Draft) -> str:
             reply_to = target.id  # the reply is still sent, without a hint
     if isinstance(reply_to, Message) and _approves(params.text, reply_to) and not params.shown:
         raise InvalidInputError("this reply would approve a question: read all of it, and then use its button")
-    content_type = await _in_renderer(lambda: choose_content_type(params.text, markdown=params.markdown))
+    content_type = await _in_renderer(call, lambda: choose_content_type(params.text, markdown=params.markdown))
     position = await call.feed.send(
         params.id, params.text, reply_to, params.blob, content_type=content_type, attempted=params.attempted
     )

@@ -12,6 +12,7 @@ from unibus import Client, Position, Room
 from unibus.apps.ui.feed import RoomFeed
 from unibus.apps.ui.launch import Launch
 from unibus.apps.ui.phones.pairing import Browser
+from unibus.apps.ui.rendering.worker import RenderQuota
 from unibus.apps.ui.session import Session
 from unibus.apps.ui.spool import Spool
 from unibus.errors import NotFoundError
@@ -20,6 +21,7 @@ BROWSER = web.RequestKey("browser", Browser)
 LAUNCH = web.AppKey("launch", Launch)
 ON_STOP: web.AppKey[Callable[[], None]] = web.AppKey("on_stop")
 PUBLIC_ORIGIN = web.AppKey("public_origin", str)
+RENDER_QUOTA = web.RequestKey("render_quota", RenderQuota)  # only for hosted users
 SESSION = web.RequestKey("session", Session)  # set by a listener's guard, so that no route has one to fall back to
 SPOOL = web.RequestKey("spool", Spool)  # only for hosted users
 PositionText = Annotated[Position, PlainValidator(Position.parse)]

@@ -3,6 +3,7 @@
 import html
 import re
 import time
+from collections.abc import Iterator
 from pathlib import PurePath
 
 from unibus import Alert, Attachment, Client, Message, OpenItems, Question
@@ -184,11 +185,15 @@ def mentions_user(message: Message, handle: str) -> bool:
     return is_mentioned(handle, f"{message.headers.get('title', '')} {message.text}")
 
 
-def message_views(messages: list[Message], client: Client) -> list[MessageView]:
+def message_views(messages: list[Message], client: Client) -> Iterator[MessageView]:
     """Describe messages, without formatting once that has taken too long."""
-    deadline = time.thread_time() + MAX_RENDER_CPU_SECONDS
     handles = {user.handle for user in client.admin.directory.users.values()}
-    return [_message_view(message, client, handles, literal=time.thread_time() > deadline) for message in messages]
+    spent = 0.0
+    for message in messages:
+        started = time.thread_time()
+        view = _message_view(message, client, handles, literal=spent > MAX_RENDER_CPU_SECONDS)
+        spent += time.thread_time() - started
+        yield view
 
 
 def _message_view(message: Message, client: Client, handles: set[str], *, literal: bool) -> MessageView:

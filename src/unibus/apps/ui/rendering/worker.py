@@ -1,0 +1,62 @@
+"""The one thread that renders for all users, because the Markdown parser's link detection is not thread-safe."""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from unibus._util.rate_limit import TokenBucket
+
+SLICE_SECONDS = 0.05  # of CPU time, after which a page of messages lets other jobs run
+QUOTA_RATE = 0.25  # CPU seconds per second. The thread holds the GIL, so a busy one also slows the event loop.
+QUOTA_BURST = 2.0  # CPU seconds
+_THREAD = ThreadPoolExecutor(1, "render")
+T = TypeVar("T")
+
+
+async def run_job(job: Callable[[], T]) -> T:
+    """Run a job in the thread, after those that are already queued."""
+    return await asyncio.get_running_loop().run_in_executor(_THREAD, job)
+
+
+def take_slice(items: Iterator[T]) -> list[T]:
+    """Return as many of the next items as `SLICE_SECONDS` allow, and at least one if there is any."""
+    deadline = time.thread_time() + SLICE_SECONDS
+    taken = []
+    for item in items:
+        taken.append(item)
+        if time.thread_time() >= deadline:
+            break
+    return taken
+
+
+class RenderQuota:
+    """A hosted user's share of the thread: one job at a time, and a limited rate of CPU time."""
+
+    def __init__(self) -> None:
+        self._turn = asyncio.Lock()
+        self._seconds = TokenBucket(QUOTA_RATE, QUOTA_BURST)
+
+    async def run_job(self, job: Callable[[], T]) -> T:
+        """Run a job in the thread, once the user's earlier jobs have ended and are paid for."""
+        cost = 0.0
+
+        def measure() -> T:
+            nonlocal cost
+            started = time.thread_time()
+            try:
+                return job()
+            finally:
+                cost = time.thread_time() - started
+
+        async with self._turn:
+            debt = -self._seconds.available(time.monotonic())
+            if debt > 0:
+                await asyncio.sleep(debt / QUOTA_RATE)
+            running = asyncio.ensure_future(run_job(measure))
+            try:
+                return await asyncio.shield(running)
+            finally:
+                await asyncio.wait([running])  # a job cannot be stopped, so aborting its request must not end the turn
+                self._seconds.charge(cost, time.monotonic())

@@ -8,7 +8,8 @@ import ssl
 import time
 from base64 import b64encode
 from collections import defaultdict
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -141,6 +142,8 @@ class BrokerConnection:
         self.closed_locally = False
         self.socket_error: OSError | None = None
         self._first_timeout_at: float | None = None
+        self._deliveries_opening = 0
+        self._deliveries_answered = 0
         self._denied: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
 
     def covers(self, room: str, *, write: bool) -> bool:
@@ -167,6 +170,18 @@ class BrokerConnection:
     async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
         """Send a request and return the reply. Fails immediately if the connection closes."""
         return (await self.run_until_closed(self.nats.request(subject, body, timeout=timeout))).data
+
+    @contextmanager
+    def track_delivery_request(self) -> Iterator[Callable[[], int]]:
+        """Enclose a delivery request. Yield a function that counts the replies to those that were sent before it."""
+        ahead = self._deliveries_opening
+        answered = self._deliveries_answered
+        self._deliveries_opening += 1
+        try:
+            yield lambda: min(ahead, self._deliveries_answered - answered)
+        finally:
+            self._deliveries_opening -= 1
+        self._deliveries_answered += 1
 
     async def run_until_closed(self, operation: Coroutine[Any, Any, T]) -> T:
         """Await `operation`, but fail as soon as the connection closes, where nats-py would keep waiting."""

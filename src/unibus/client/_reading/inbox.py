@@ -67,20 +67,25 @@ class Inbox:
             self._free_bytes += len(msg.data) + MESSAGE_OVERHEAD
         return msg
 
-    async def wait_while_active(self, request: Coroutine[Any, Any, bytes]) -> bytes:
-        """Await `request` for as long as the delivery keeps receiving data.
+    async def wait_while_active(
+        self, request: Coroutine[Any, Any, bytes], count_answered: Callable[[], int] = lambda: 0
+    ) -> bytes:
+        """Await `request` for as long as the delivery keeps receiving data, or earlier requests get their replies.
 
         A delivery starts before its request is replied to, so on a slow link the reply can be queued behind megabytes.
+        And a node handles a user's requests one by one, so giving up on a queue that moves would only make it longer.
 
         Raises:
             TimeoutError: Nothing arrived for `idle_timeout` seconds.
         """
         task = asyncio.ensure_future(request)
         self._poll_activity()
+        answered = 0
         try:
             while not (await asyncio.wait({task}, timeout=self._idle_timeout))[0]:
-                if not self._poll_activity():
+                if not self._poll_activity() and count_answered() == answered:
                     raise TimeoutError
+                answered = count_answered()
             return await task
         finally:
             await cancel_tasks(task)

@@ -243,7 +243,9 @@ class RoomReader:
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
-        reply = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
+        with connection.track_delivery_request() as count_answered:
+            data = await inbox.wait_while_active(pending_reply, count_answered)
+        reply = parse_delivery_reply(data)
         self._log_sequence = reply.log
         is_first = self._cursor.start is None
         opening = self._cursor.open(reply)

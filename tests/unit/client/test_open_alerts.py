@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime, timedelta
+from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given
@@ -74,6 +75,19 @@ def test_saving_changes_nothing(events: list[tuple[str, str | int | None]], cut:
         saved = room.items.save(NOW) if len(room.stored) == cut else saved
     restored = asyncio.run(loading.restore(room, saved))
     assert (summary(restored), restored.position) == (summary(room.items), room.items.position)
+
+
+async def test_restoring_takes_few_deliveries_for_many_alerts_and_reads_no_unchanged_room() -> None:
+    room = Stored()
+    for number in range(MAX_PER_SOURCE):
+        room.send(name=str(number), status="firing")
+    with (
+        patch.object(room, "history", wraps=room.history) as history,
+        patch.object(room, "frame_messages", wraps=room.frame_messages) as frame_messages,
+        patch.object(room, "messages", wraps=room.messages) as messages,
+    ):
+        assert summary(await loading.restore(room, room.items.save(NOW))) == summary(room.items)
+    assert (history.call_count, frame_messages.call_count, messages.call_count) == (5, 0, 0)
 
 
 async def test_the_latest_start_of_a_series_is_saved() -> None:

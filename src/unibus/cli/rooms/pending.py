@@ -1,8 +1,8 @@
 """`unibus pending`: list what needs this user, in all rooms, and check their replies to it."""
 
+from collections import Counter
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from pathlib import Path
 
 import click
 
@@ -27,47 +27,76 @@ _RECENT_MESSAGES = 50
 def command(cli: CliContext, since: str | None) -> None:
     """List the questions that you may answer, the open alerts, and problems of the system.
 
-    It looks back seven days, or continues from what this profile's web interface has saved, and says where it left
-    out older messages. Exits with status 1 if a room cannot be read.
+    It continues from what its last run or this profile's web interface has saved, or else looks back seven days, and
+    says where it left out older messages. Exits with status 1 if a room cannot be read.
     """
-    from unibus.apps.ui.preferences import Preferences
-    from unibus.apps.ui.problems import fetch_problems
+    from unibus.cli.rooms.pending_state import PendingState
 
-    now, errors, loaded = datetime.now(UTC), list[str](), dict[str, unibus.OpenItems]()
-    start = datetime.fromtimestamp(0, UTC) if since == "start" else parse_time(since or "", now)
-    if since is not None and start is None:
-        raise click.UsageError(f"invalid --since {since!r}: use start, 1h, 30d or 2026-01-31")
-    saved = {} if start else Preferences.load(Path(f"{cli.profile.state_path}.ui")).open_items
+    start = None if since is None else _parse_since(since)
+    state = None if start else PendingState(cli.profile.state_path)
+    loaded: dict[str, unibus.OpenItems] = {}
+    errors: list[str] = []
+
+    def report(error: unibus.UnibusError) -> None:
+        errors.append(error.message)
 
     async def load(room: unibus.Room) -> None:
         try:
-            loaded[room.id] = await room.open_items(saved.get(room.id, start))
+            loaded[room.id] = await (state.read(room) if state else room.open_items(start))
         except unibus.UnibusError as error:
             errors.append(f"cannot read {room.name}: {error.message}")
 
     async def show(client: unibus.Client) -> None:
-        rooms = await client.rooms(
-            on_missing=lambda error: errors.append(error.message), on_invalid=lambda _, it: errors.append(it.message)
-        )
-        await for_each(load, (room for room in rooms if not room.archived), _CONCURRENCY)
-        names, count = [room.name for room in rooms], 0
-        for room in (room for room in rooms if room.id in loaded):
-            name = room.name if names.count(room.name) == 1 else room.id
-            for state in loaded[room.id].waiting(client.user_id, now, room.retention.max_age):
-                _print_item(name, state, as_json=cli.json, may_reply=room.may_write(client.user_id))
-                count += 1
-            for gap in loaded[room.id].gaps(now, room.retention.max_age):
-                cli.print_result({"type": "incomplete", "room": name, "text": gap}, f"incomplete: in {name}, {gap}")
-        notices = await fetch_problems(client) if client.user_id in client.admin.directory.admins else []
-        problems = [f"{notice.title}: {with_global_options(notice.body)}" for notice in notices]
-        for text in (problems := [*problems, *list_phone_problems(cli.profile), *errors]):
+        rooms = await client.rooms(on_missing=report, on_invalid=lambda _, error: report(error))
+        await for_each(load, [room for room in rooms if not room.archived], _CONCURRENCY)
+        if state:
+            state.save(loaded, all_rooms=not errors)
+        items_by_room = {room: loaded[room.id] for room in rooms if room.id in loaded}
+        names = Counter(room.name for room in rooms)
+        count = 0
+        for room, items in items_by_room.items():
+            name = room.name if names[room.name] == 1 else room.id
+            count += _print_room(cli, client.user_id, room, name, items)
+        problems = [*await _list_node_problems(client), *list_phone_problems(cli.profile), *errors]
+        for text in problems:
             cli.print_result({"type": "problem", "text": text}, f"problem: {sanitize(text)}")
         if not (count or problems or cli.json):
             print_line("found nothing that needs you")
-        _note_limits({room: loaded[room.id] for room in rooms if room.id in loaded})
+        _note_limits(items_by_room)
 
     cli.run_with_client(show)
     click.get_current_context().exit(1 if errors else 0)
+
+
+def _parse_since(text: str) -> datetime:
+    if text == "start":
+        return datetime.fromtimestamp(0, UTC)
+    start = parse_time(text, datetime.now(UTC))
+    if start is None:
+        raise click.UsageError(f"invalid --since {text!r}: use start, 1h, 30d or 2026-01-31")
+    return start
+
+
+def _print_room(cli: CliContext, user_id: str, room: unibus.Room, name: str, items: unibus.OpenItems) -> int:
+    """Print what is waiting in a room, and why that may be incomplete. Return the number of items."""
+    now = datetime.now(UTC)
+    waiting = items.waiting(user_id, now, room.retention.max_age)
+    for state in waiting:
+        if cli.json:
+            print_json(_describe_item(name, state))
+        else:
+            _print_item(name, state, may_reply=room.may_write(user_id))
+    for gap in items.gaps(now, room.retention.max_age):
+        cli.print_result({"type": "incomplete", "room": name, "text": gap}, f"incomplete: in {name}, {gap}")
+    return len(waiting)
+
+
+async def _list_node_problems(client: unibus.Client) -> list[str]:
+    from unibus.apps.ui.problems import fetch_problems
+
+    if client.user_id not in client.admin.directory.admins:
+        return []
+    return [f"{notice.title}: {with_global_options(notice.body)}" for notice in await fetch_problems(client)]
 
 
 def _note_limits(loaded: dict[unibus.Room, unibus.OpenItems]) -> None:
@@ -97,10 +126,13 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iter
     """Warn if a stored reply to a question or an alert has no effect. It is still a message, so this is no error."""
     try:
         recent = await room.history(_RECENT_MESSAGES, unibus.Position(receipt.sequence, receipt.offset + 1))
-        reply = next((it for it in recent if it.id == receipt.id), None)
-        # Most replies are to a recent, ordinary message, and need no search.
-        if reply is None or any(it.id == reply.reply_to and not (it.question or it.alert) for it in recent):
+        messages = {message.id: message for message in recent}
+        reply = messages.get(receipt.id)
+        if reply is None:
             return
+        target = messages.get(reply.reply_to or "")
+        if target is not None and not (target.question or target.alert):
+            return  # most replies are to a recent, ordinary message, and need no search
         if reply.reply_to and any(_facade.is_deleted(room, user, reply.reply_to) for user in user_ids):
             print_note("this reply was sent, but to a deleted message")
         elif reason := _explain_ignored(await room.open_items(), reply, datetime.now(UTC)):
@@ -110,13 +142,21 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iter
 
 
 def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: datetime) -> str | None:
-    if (state := items.questions.get(reply.reply_to or "")) is None:
-        if reply.text.strip(" .!\n").lower() in {"approve", "deny"}:
-            return "it fits no question of the last week (see `unibus pending`)"
-        counts = any(reply in (it.acknowledgement, it.resolution) for it in items.alerts.values())
-        is_ignored = items.is_command(reply) and not counts
-        return "it fits no alert of the last week that still needs it (see `unibus pending`)" if is_ignored else None
-    question, answer, status = state.question, state.answer, state.status(now)
+    state = items.questions.get(reply.reply_to or "")
+    if state is not None:
+        return _explain_ignored_answer(state, reply, now)
+    if reply.text.strip(" .!\n").lower() in {"approve", "deny"}:
+        return "it fits no question of the last week (see `unibus pending`)"
+    counts = any(reply in (alert.acknowledgement, alert.resolution) for alert in items.alerts.values())
+    if items.is_command(reply) and not counts:
+        return "it fits no alert of the last week that still needs it (see `unibus pending`)"
+    return None
+
+
+def _explain_ignored_answer(state: "unibus.QuestionState", reply: unibus.Message, now: datetime) -> str | None:
+    question = state.question
+    answer = state.answer
+    status = state.status(now)
     if reply.sender_id not in question.approvers:
         return "you are not among those who may answer the question"
     if status in {"expired", "withdrawn"}:
@@ -130,29 +170,57 @@ def _list_choices(question: "unibus.Question") -> str:
     return " | ".join(map(reveal_question, question.choices))
 
 
-def _print_item(
-    room: str, state: "unibus.QuestionState | unibus.AlertState", *, as_json: bool, may_reply: bool
-) -> None:
-    """Print an item. The line with the command has none of the sender's words, which all stay right of the rule."""
-    message, alert = state.message, state.message.alert or unibus.Alert("")
+def _describe_item(room: str, state: "unibus.QuestionState | unibus.AlertState") -> dict[str, object]:
+    """Return an item as `--json` prints it."""
+    message = state.message
+    fields: dict[str, object]
     if isinstance(state, unibus.QuestionState):
-        question, title, reply = state.question, "", "ANSWER"
-        fields: dict[str, object] = {"type": "question", "text": question.text, "choices": question.choices}
-        fields["deadline"] = question.deadline.isoformat()
-        text = join([reveal_question(question.text), f"({_list_choices(question)})" if question.choices else ""])
-        status = f"answer by {format_time(question.deadline.timestamp())}"
+        question = state.question
+        fields = {
+            "type": "question",
+            "text": question.text,
+            "choices": question.choices,
+            "deadline": question.deadline.isoformat(),
+        }
     else:
-        owner, title = state.acknowledgement and state.acknowledgement.handle, shorten(alert.title, 80)
-        fields = {"type": "alert", "title": alert.title, "text": message.text, "priority": alert.priority}
-        fields |= {"opened_at": state.first.sent_at.isoformat(), "acknowledged_by": owner}
+        alert = message.alert or unibus.Alert("")
+        fields = {
+            "type": "alert",
+            "title": alert.title,
+            "text": message.text,
+            "priority": alert.priority,
+            "opened_at": state.first.sent_at.isoformat(),
+            "acknowledged_by": state.acknowledgement.handle if state.acknowledgement else None,
+        }
+    return fields | {
+        "room": room,
+        "id": message.id,
+        "sent_at": message.sent_at.isoformat(),
+        "handle": message.handle,
+        "source": message.source,
+        "revoked": message.device_revoked,
+    }
+
+
+def _print_item(room: str, state: "unibus.QuestionState | unibus.AlertState", *, may_reply: bool) -> None:
+    """Print an item. The line with the command has none of the sender's words, which all stay right of the rule."""
+    message = state.message
+    alert = message.alert or unibus.Alert("")
+    if isinstance(state, unibus.QuestionState):
+        question = state.question
+        choices = f"({_list_choices(question)})" if question.choices else ""
+        title = ""
+        text = join([reveal_question(question.text), choices])
+        status = f"answer by {format_time(question.deadline.timestamp())}"
+        reply = "ANSWER"
+    else:
+        acknowledgement = state.acknowledgement
+        title = shorten(alert.title, 80)
         text = shorten(" ".join(message.text.split()), 80)
-        status, reply = (f"acknowledged by {owner}", "resolved") if owner else ("open", "ack")
-    if as_json:
-        origin = {"handle": message.handle, "source": message.source, "revoked": message.device_revoked}
-        print_json({**fields, "room": room, "id": message.id, "sent_at": message.sent_at.isoformat(), **origin})
-        return
+        status = f"acknowledged by {acknowledgement.handle}" if acknowledgement else "open"
+        reply = "resolved" if acknowledgement else "ack"
     sender = f"{message.handle} (revoked device)" if message.device_revoked else message.handle
-    title = join([message.source and f"[{message.source}]", title], " ")
-    print_columns(format_time(message.sent_at.timestamp()), alert.priority, sender, title, text)
+    heading = join([message.source and f"[{message.source}]", title], " ")
+    print_columns(format_time(message.sent_at.timestamp()), alert.priority, sender, heading, text)
     advice = with_global_options(f": unibus send {shell_quote(room)} --reply-to {message.id} {reply}")
     print_line(f"  in {room}, {status}{advice if may_reply else ''}")

@@ -3,20 +3,22 @@
 # ruff: noqa: SLF001 - same package
 
 import asyncio
-from collections.abc import AsyncGenerator, Container
+from collections.abc import AsyncGenerator, Container, Mapping
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
-from unibus._util.tasks import for_each
 from unibus.client._attention.alerts import AlertState
 from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedItems, describe_removed, is_relevant, stored_at
 from unibus.client.messages import START, Message, Position
 from unibus.errors import InvalidInputError
 
-PAGE_SIZE, PAGE_BYTES = 250, 2 * 2**20
-MAX_MESSAGES, MAX_BYTES = 20_000, 64 * 2**20  # at which looking back stops early
-_CONCURRENCY = 4
+PAGE_SIZE = 250
+PAGE_BYTES = 2 * 2**20
+NEIGHBOURS = 25  # reading this many messages costs about as much as opening another delivery
+# Looking back stops early at either of these.
+MAX_MESSAGES = 20_000
+MAX_BYTES = 64 * 2**20
 
 
 class _Room(Protocol):
@@ -33,12 +35,17 @@ class _Room(Protocol):
 
 async def look_back(room: _Room) -> OpenItems:
     """Read the last week, newest first."""
-    items, found, since = OpenItems(room.may_write), list[Message](), datetime.now(UTC) - LOOK_BACK
-    count = size = 0
-    page = newest = await room.history(PAGE_SIZE, max_bytes=PAGE_BYTES)
+    items = OpenItems(room.may_write)
+    since = datetime.now(UTC) - LOOK_BACK
+    found: list[Message] = []
+    count = 0
+    size = 0
+    page = await room.history(PAGE_SIZE, max_bytes=PAGE_BYTES)
+    last = page[-1] if page else None
     while page:
         found += (message for message in reversed(page) if is_relevant(message) and stored_at(message) >= since)
-        count, size = count + len(page), size + sum(message.footprint for message in page)
+        count += len(page)
+        size += sum(message.footprint for message in page)
         if stored_at(page[0]) < since:
             items.searched_since = since
             break
@@ -51,14 +58,17 @@ async def look_back(room: _Room) -> OpenItems:
     for message in reversed(found):
         items.add(message)
         await asyncio.sleep(0)  # a flood must not block the event loop
-    items._last = newest[-1] if newest else None
+    items._last = last
     return items
 
 
 async def _read_before(room: _Room, before: Position) -> list[Message]:
     # Every page decrypts and parses whole frames, so a large frame is read in one piece.
-    frame = await room.frame_messages(before) if before.offset > PAGE_SIZE else []
-    return [it for it in frame if it.position < before] or await room.history(PAGE_SIZE, before, max_bytes=PAGE_BYTES)
+    if before.offset > PAGE_SIZE:
+        earlier = [message for message in await room.frame_messages(before) if message.position < before]
+        if earlier:
+            return earlier
+    return await room.history(PAGE_SIZE, before, max_bytes=PAGE_BYTES)
 
 
 async def read_since(room: _Room, since: datetime) -> OpenItems:
@@ -74,23 +84,19 @@ async def restore(room: _Room, saved: str) -> OpenItems:
         state = SavedItems.model_validate_json(saved)
     except ValueError as error:
         raise InvalidInputError(f"invalid saved items {saved!r:.80}: expected the result of OpenItems.save") from error
-    items, found = OpenItems(room.may_write), dict[str | None, Message]()
+    items = OpenItems(room.may_write)
     items._gaps = state.gaps
     items.searched_since = state.searched_since
-
-    async def fetch(sequence: int) -> None:
-        # The id tells whether it is still that message: a restored bus uses positions again.
-        messages = await room.frame_messages(Position(sequence, 0))
-        found.update({message.id: message for message in messages if message.id in state.messages})
-
-    await for_each(fetch, set(state.messages.values()), _CONCURRENCY)
+    found = await _fetch(room, state.messages)
     for message in sorted(found.values(), key=lambda message: message.position):
         items.add(message)
     items.alerts = {}  # folding only some of a series' messages can take a change for a repeat
-    for parts, repeats in state.alerts:
-        first, changed, latest, *replies = map(found.get, parts)  # any of them may be gone
-        if last := latest or changed:
-            series = AlertState(first or changed or last, changed or last, last, repeats, *replies)
+    for ids, repeats in state.alerts:
+        # Any of these may be gone.
+        first, changed, latest, acknowledgement, resolution = [found.get(message_id or "") for message_id in ids]
+        last = latest or changed
+        if last:
+            series = AlertState(first or changed or last, changed or last, last, repeats, acknowledgement, resolution)
             series._started_at = state.started_at.get(last.id, series._started_at)
             items.alerts[items.series_of(last)] = series
         elif first:
@@ -100,7 +106,30 @@ async def restore(room: _Room, saved: str) -> OpenItems:
     return await _read_on(room, items, state.stored_at, state.position)
 
 
-def _list_removed(room: _Room, state: SavedItems, found: Container[str | None]) -> list[str]:
+async def _fetch(room: _Room, frames: Mapping[str, int]) -> dict[str, Message]:
+    """Return the messages that are still stored, by id, given the sequence of each one's frame.
+
+    Only the id tells whether it is still that message, because a restored bus uses positions again.
+    """
+    found: dict[str, Message] = {}
+    missing = dict(frames)
+
+    def keep(messages: list[Message]) -> None:
+        for message in messages:
+            if message.id in missing:
+                found[message.id] = message
+                del missing[message.id]
+
+    for sequence in sorted(set(frames.values()), reverse=True):
+        # A node limits how many deliveries a user may open, so one for each alert of a storm would be too many.
+        if sequence in missing.values() and min(missing.values()) < sequence:
+            keep(await room.history(NEIGHBOURS, Position(sequence + 1, 0), max_bytes=PAGE_BYTES))
+        if sequence in missing.values():
+            keep(await room.frame_messages(Position(sequence, 0)))
+    return found
+
+
+def _list_removed(room: _Room, state: SavedItems, found: Container[str]) -> list[str]:
     """Return the sender's handle for each alert that was saved as open, and is gone although nobody deleted it."""
     handles = []
     for (first, changed, latest, _, resolution), _ in state.alerts:
@@ -113,11 +142,19 @@ def _list_removed(room: _Room, state: SavedItems, found: Container[str | None]) 
 
 
 async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
-    items._last = next(iter(await room.history(1)), None)  # the end, in case there is nothing to read
+    """Apply the messages that came after a position, or were stored after a time."""
+
+    def is_new(message: Message) -> bool:
+        return message.position > after or stored_at(message) > since
+
+    newest = await room.history(1)
+    items._last = newest[0] if newest else None
+    if not any(map(is_new, newest)):
+        return items
     # A time, unlike a position, means the same after a restore. The server rounds it, so ask for a little more.
     async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
         async for message in messages:
-            if message.position > after or stored_at(message) > since:
+            if is_new(message):
                 items.add(message)
             else:
                 items._last = message

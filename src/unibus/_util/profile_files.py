@@ -18,6 +18,7 @@ class ProfileFile(StrEnum):
     CURSORS = "cursors"  # a directory with the positions of durable readers
     FIRST_RUN = "first-run"  # one for each bot, with its name
     CACHE = "cache"  # a directory of files that can be rebuilt
+    PENDING = "pending"  # where `unibus pending` left off
     GATEWAY_TOKENS = "gateway-tokens"
     GATEWAY_URL = "gateway-url"
     UI_PREFERENCES = "ui"

@@ -1,6 +1,7 @@
 """What the web interface's process notifies, without a browser."""
 
 import asyncio
+import json
 import secrets
 import subprocess
 import sys
@@ -29,6 +30,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.menu import install_menu_entry
 from unibus.apps.ui.notifications.outlet import Outlet
+from unibus.apps.ui.rooms.feed import RoomFeed
 from unibus.apps.ui.rooms.state import RoomState
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session import Session
@@ -302,8 +304,9 @@ async def test_alerts_notify_although_the_open_items_cannot_be_loaded(
 
     monkeypatch.setattr(loading, "look_back", fail)
     await team.bob.send(FAILURE)
+    await bury(team.bob)
     async with run_session(team) as session:
-        assert (await session.local_outlet.next()).notice.body == "failed"
+        await wait_until(lambda: ("Urgent: bob in ops", "failed") in take(session.local_outlet))
 
 
 async def test_a_storm_does_not_displace_the_notice_of_its_cause(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -497,7 +500,7 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
 
 async def test_a_restart_reads_only_what_it_needs(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     def count(state: RoomState, message: Message) -> None:
-        if state.complete:
+        if state.has_items and not state.has_unread:
             applied.append(message.text)
         add(state, message)
 
@@ -514,6 +517,36 @@ async def test_a_restart_reads_only_what_it_needs(team: Team, monkeypatch: pytes
         await settle(session, team.bob)
         assert applied == [f"@{team.handle} look", *["routine"] * 100, *["while it was down"] * 150]
         assert [title for title, _ in take(session.local_outlet)] == ["bob in ops", "99+ messages in ops"]
+
+
+async def test_saved_position_is_not_trusted_after_a_restore(team: Team) -> None:
+    await team.bob.send("chat")
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+    await team.bob.send("fire", headers=URGENT)
+    reused = await team.bob.send("at a position that the interface has seen before")
+    saved = json.loads(session.preferences.unread[team.bob.id]) | {"position": [reused.sequence, reused.offset]}
+    session.preferences.unread[team.bob.id] = json.dumps(saved)
+    assert team.account.profile
+    session.preferences.save(Path(f"{team.account.profile.state_path}.ui"))
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert ("Urgent: bob in ops", "fire") in take(session.local_outlet)
+
+
+async def test_a_backlog_delays_no_recent_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RoomFeed, "_load_unread", lambda *_: asyncio.Event().wait())
+    await team.bob.send(FAILURE)
+    async with run_session(team) as session:
+        assert (await session.local_outlet.next()).notice.body == "failed"
+        assert len(session.feeds[team.bob.id].summarize().waiting) == 1
+
+
+async def test_a_flood_buries_no_mention_in_a_new_room(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loading, "MAX_MESSAGES", 1)
+    await team.ada.send(f"@{team.handle} look")
+    await asyncio.gather(*(team.bob.send_nowait("routine") for _ in range(300)))
+    assert f"@{team.handle} look" in await launch_and_take(team)
 
 
 async def test_an_idle_session_is_not_woken(team: Team) -> None:

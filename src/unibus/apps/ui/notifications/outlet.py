@@ -172,7 +172,7 @@ class Outlet:
         if entries[-1].message.position <= cursor:
             return
         pending = [entry for entry in entries if entry.message.position > cursor and self._name not in entry.sent]
-        if not pending and feed.state.complete:  # until then, the cursor could pass an older message
+        if not pending and feed.state.has_unread:  # until then, the cursor could pass an older message
             self._cursors[lane] = entries[-1].message.position
 
         def due(group: list[Entry], tag: str) -> Due:

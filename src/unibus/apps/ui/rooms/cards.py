@@ -29,11 +29,11 @@ class CardStates:
             known = {item.message.position for item in _list(state.items)}
             known |= {item.resolution.position for item in state.items.alerts.values() if item.resolution}
             missing = positions - known
-            if missing - self._searched and state.complete and self._room.role:
+            if missing - self._searched and state.has_items and self._room.role:
                 self._closed = await self._read_closed(start, max(missing))
                 self._searched = missing
-        # Until the state is complete, the acknowledgement of an alert may be among the messages that are not read yet.
-        current = _list(state.items) if state.complete else state.items.questions.values()
+        # Until all items are loaded, the acknowledgement of an alert may be among the messages that are not read yet.
+        current = _list(state.items) if state.has_items else state.items.questions.values()
         end = max(positions)
         items = [*_list(self._closed), *current]
         return [item for item in items if start <= item.message.position and _first(item).position <= end]

@@ -1,22 +1,23 @@
 """Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate."""
 
 import asyncio
+import logging
 import math
 import secrets
 import sys
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 
-from unibus import Blob, Client, Event, Message, OpenItems, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus import Blob, Client, Event, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
 from unibus._errors import UnreachableError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.ui.changes import Changes
 from unibus.apps.ui.preferences import START, Preferences
 from unibus.apps.ui.rooms.cards import CardStates
-from unibus.apps.ui.rooms.loading import fetch_messages, load_items, load_unread, read_backlog
+from unibus.apps.ui.rooms.loading import fetch_messages, load_items, read_backlog, read_saved
 from unibus.apps.ui.rooms.state import RoomState, Summary
 from unibus.apps.ui.trust import Warnings
 from unibus.apps.ui.views.messages import is_incoming, plain_text
@@ -32,6 +33,7 @@ PAGE_EXTRA_BYTES = 2**20  # more than a frame, so that a full page never fits in
 MAX_SEARCHED = 5_000  # messages per request
 MAX_REMEMBERED_DELETIONS = 100
 MAX_SENDS = 32  # in flight; they outlast their requests, so no limit on those bounds them
+_log = logging.getLogger(__name__)
 
 
 class RoomFeed:
@@ -128,38 +130,60 @@ class RoomFeed:
             self.state.add(message)
         if self._loader is not None:
             self._loader.cancel()
-        self._loader = asyncio.create_task(self._load_state(create_state, end), name=f"load {self.room.id}")
+        self._loader = asyncio.create_task(self._load_state(create_state), name=f"load {self.room.id}")
 
     def _create_cards(self) -> CardStates:
         return CardStates(self.room, partial(self.newer, limit=SEARCH_PAGE_SIZE))
 
-    async def _load_state(self, create_state: Callable[[OpenItems], RoomState], end: Position) -> None:
+    async def _load_state(self, create_state: Callable[[RoomState], RoomState]) -> None:
         if self.room.id not in self._preferences.open_items and not self.is_recent(START):
             await asyncio.sleep(RETRY_INTERVAL)  # pages go first, since the first search can take seconds
-        while not self.state.complete:
-            if not self.room.role:  # the user may be added again
-                await asyncio.sleep(RETRY_INTERVAL)
-                continue
-            try:
-                state = create_state(await load_items(self.room, self._preferences))
-                await self._catch_up(state, end)
-            except UnibusError:  # `_run` meets and reports the same error
-                self.state.notifies_history = True  # a repeated page is better than a missed one
-                self._changes.notify()
-                await asyncio.sleep(RETRY_INTERVAL)
-            else:
-                state.take_over(self.state)
-                self.state = state
-                self._changes.notify()
+        while True:
+            if self.room.role and not self.state.has_items:
+                await self._attempt(self._load_items())
+            if self.room.role and not self.state.has_unread:
+                await self._attempt(self._load_unread(create_state(self.state)))
+            if self.state.complete:
+                return
+            await asyncio.sleep(RETRY_INTERVAL)
 
-    async def _catch_up(self, state: RoomState, end: Position) -> None:
-        """Apply what the last launch left unread, and then every later message up to `last`."""
-        saved = load_unread(self.room, self._preferences, end)
-        recent = {message.position: message for message in self._recent if message.position in saved.messages}
-        older = await fetch_messages(self.room, saved.messages - recent.keys(), self._report)
-        for message in [*older, *recent.values()]:
-            state.add(message)
-        state.position = saved.position
+    async def _attempt(self, step: Awaitable[None]) -> None:
+        """Run a step of loading. Its failure must neither stop the other step nor hold an alert back."""
+        try:
+            await step
+        except UnibusError as error:
+            self._warnings.report(error, self.room.name)
+        except Exception:  # noqa: BLE001 - nobody would notice that alerts are held back
+            _log.exception("internal error while loading a room")
+        self.state.holds_series = False  # a repeated notification is better than a missed one
+        self._changes.notify()
+
+    async def _load_items(self) -> None:
+        items = await load_items(self.room, self._preferences)
+        while page := await self.newer(items.position, SEARCH_PAGE_SIZE):  # the reader has moved on meanwhile
+            for message in page:
+                items.add(message)
+        self.state.adopt_items(items)
+
+    async def _restore_unread(self, state: RoomState) -> None:
+        """Apply the messages that the last launch left unread, and move `state` to where reading continues."""
+        position = self._preferences.read_position(self.room.id)
+        saved = read_saved(self.room, self._preferences)
+        if saved is not None and saved.position > position:
+            wanted = {item for item in saved.messages if item > position} | {saved.position}
+            recent = {message.position: message for message in self._recent if message.position in wanted}
+            messages = [*await fetch_messages(self.room, wanted - recent.keys(), self._report), *recent.values()]
+            # After a restore of the server, other messages can have these positions.
+            if messages and messages[-1].id == saved.id:
+                position = saved.position
+                for message in messages:
+                    if message.position in saved.messages:
+                        state.add(message)
+        state.position = position
+
+    async def _load_unread(self, state: RoomState) -> None:
+        """Apply every message that may be unread to a new state, which then replaces the stand-in."""
+        await self._restore_unread(state)
         while not self.is_recent(state.position):
             backlog_end = self._recent_after  # the reader moves it on meanwhile
             async with aclosing(read_backlog(self.room, state.position, state.items, self._report)) as backlog:
@@ -171,6 +195,8 @@ class RoomFeed:
         for message in self._recent:
             if message.position > state.position:
                 state.add(message)
+        state.take_over(self.state)
+        self.state = state
 
     def summarize(self) -> Summary:
         """Return the state's summary, and have the session woken when that expires."""
@@ -184,7 +210,7 @@ class RoomFeed:
             return
         summary = self.state.summarize()
         if summary is not self._saved:
-            self.state.save()
+            self.state.save(self._recent[-1].id if self._recent else "")
             self._saved = summary
 
     def _remember(self, message: Message) -> None:

@@ -4,13 +4,13 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Collection
 from contextlib import aclosing, suppress
-from datetime import datetime
+from datetime import UTC, datetime
 
 from pydantic import ValidationError
 
 from unibus import Message, OpenItems, Position, RejectedFrame, Room
 from unibus.apps.ui.preferences import START, Preferences
-from unibus.apps.ui.rooms.state import SavedUnread
+from unibus.apps.ui.rooms.state import MAX_HISTORY_AGE, SavedUnread
 from unibus.errors import InvalidInputError
 
 FETCH_PAGE_SIZE, FETCH_PAGE_BYTES = 25, 2**20  # opening a delivery costs about as much as reading such a page
@@ -24,15 +24,12 @@ async def load_items(room: Room, preferences: Preferences) -> OpenItems:
     return await room.open_items()
 
 
-def load_unread(room: Room, preferences: Preferences, end: Position) -> SavedUnread:
-    """Return what is known about the messages up to `end`, the room's last. Those that were read are not needed."""
-    read = preferences.read_position(room.id)
+def read_saved(room: Room, preferences: Preferences) -> SavedUnread | None:
+    """Return what the last launch saved about the unread messages, if anything."""
     try:
-        saved = SavedUnread.model_validate_json(preferences.unread.get(room.id, ""))
+        return SavedUnread.model_validate_json(preferences.unread.get(room.id, ""))
     except ValidationError:
-        saved = SavedUnread(position=START, messages=set())
-    position = min(max(read, saved.position), end)  # after a restore, new messages may get the later positions
-    return SavedUnread(position=position, messages={item for item in saved.messages if read < item <= position})
+        return None
 
 
 async def fetch_messages(
@@ -55,10 +52,13 @@ async def fetch_messages(
 async def read_backlog(
     room: Room, after: Position, items: OpenItems, on_rejected: Callable[[RejectedFrame], None]
 ) -> AsyncGenerator[Message, None]:
-    """Yield the stored messages after a position. In a room that was never read, go back only as far as `items` did."""
+    """Yield the stored messages after a position.
+
+    In a room that was never read, go back only as far as `items` did, but at least to every message that may notify.
+    """
     start: Position | datetime = after
     if after == START and items.searched_since is not None:
-        start = items.searched_since
+        start = min(items.searched_since, datetime.now(UTC) - MAX_HISTORY_AGE)
     pause_at = time.monotonic() + WORK_SLICE
     async with aclosing(room.messages(start, follow=False, on_rejected=on_rejected)) as messages:
         async for message in messages:

@@ -26,9 +26,10 @@ _NOTIFIED_KINDS: dict[NotificationLevel, tuple[Kind, ...]] = {
 
 
 class SavedUnread(BaseModel):
-    """The last message that was applied, and those up to it that were unread and still news."""
+    """The position and id of the last message that was applied, and those up to it that were unread and still news."""
 
     position: Position
+    id: str
     messages: set[Position]
 
 
@@ -64,11 +65,15 @@ class RoomState:
         preferences: The user's read marks and notification levels.
         max_bytes: The limit for the unread messages of each kind.
         history_end: The room's last message when this launch began to follow it.
-        items: All open items. Without them, the state is only a stand-in while they load: it is not `complete`.
+        stand_in: The state that serves while this one reads the room's backlog. They share their items. Without it,
+            this is the stand-in, which gets only the recent messages.
 
     Attributes:
         position: That of the last message that was applied.
-        notifies_history: Whether the messages up to `history_end` may notify. A stand-in cannot tell which are repeats.
+        has_items: Whether `items` has all open items.
+        has_unread: Whether all unread messages were applied.
+        holds_series: Whether the alerts up to `history_end` that have a sequence id must not notify yet. Without all
+            items, nothing tells which of them are repeats.
     """
 
     def __init__(
@@ -78,12 +83,13 @@ class RoomState:
         preferences: Preferences,
         max_bytes: int,
         history_end: Position,
-        items: OpenItems | None = None,
+        stand_in: "RoomState | None" = None,
     ) -> None:
-        self.items = items or OpenItems(room.may_write)
-        self.complete = items is not None
+        self.items: OpenItems = stand_in.items if stand_in else OpenItems(room.may_write)
+        self.has_items: bool = stand_in is not None and stand_in.has_items
+        self.has_unread = False
+        self.holds_series = stand_in is None
         self.position = START
-        self.notifies_history = self.complete
         self._client = client
         self._room = room
         self._preferences = preferences
@@ -96,10 +102,15 @@ class RoomState:
         self._summary: Summary | None = None
         self._summary_inputs: object = None
 
+    @property
+    def complete(self) -> bool:
+        """Whether it has both all open items and all unread messages."""
+        return self.has_items and self.has_unread
+
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
         self.position = message.position
-        if message.position > self.items.position:  # they were loaded up to the room's end
+        if message.position > self.items.position:  # they are ahead while a backlog is read
             self.items.add(message)
         if not is_incoming(message, self._user):
             self._preferences.remember_typed(message)
@@ -119,7 +130,7 @@ class RoomState:
             return question.answer.sender_id != self._user  # otherwise it only confirms their own answer
         # Repeats are left out, or they would displace the message that they repeat. But until the series' last change
         # is known, what looks like a repeat may be a recurrence.
-        if self.complete and self._is_settled(message):
+        if self.has_items and self._is_settled(message):
             return False
         is_acknowledgement = OpenItems.is_command(message) and not message.alert
         return mentioned or not is_acknowledgement
@@ -142,28 +153,36 @@ class RoomState:
         now = datetime.now(UTC)
         if state := self.items.questions.get(message.id):
             return state.status(now) != "open"
-        return question.deadline <= now or (self.complete and not self.items.gaps(now))
+        return question.deadline <= now or (self.has_items and not self.items.gaps(now))
+
+    def adopt_items(self, items: OpenItems) -> None:
+        """Use all open items from now on. Keep the recent ones that ended before those were saved, for their cards."""
+        closed_questions = {key: item for key, item in self.items.questions.items() if item.closed}
+        closed_alerts = {key: item for key, item in self.items.alerts.items() if not item.is_open}
+        items.questions = closed_questions | items.questions
+        items.alerts = closed_alerts | items.alerts
+        self.items = items
+        self.has_items = True
+        self.holds_series = False
 
     def take_over(self, stand_in: "RoomState") -> None:
-        """Keep what only the stand-in knows: what was notified meanwhile, and the items that had already ended."""
+        """Replace the stand-in, once this state has every message. What was notified meanwhile is not repeated."""
+        self.has_unread = True
         sent = {entry.message.id: entry.sent for entry in stand_in._unread}  # noqa: SLF001 - the same class
         for entry in self._unread:
             entry.sent = sent.get(entry.message.id, entry.sent)
-        closed_questions = {key: item for key, item in stand_in.items.questions.items() if item.closed}
-        closed_alerts = {key: item for key, item in stand_in.items.alerts.items() if not item.is_open}
-        self.items.questions = closed_questions | self.items.questions
-        self.items.alerts = closed_alerts | self.items.alerts
         # A sender chooses the time, so old history ends at the first message that is not old.
         ordered = sorted(self._unread, key=lambda entry: entry.message.position)
         history = [entry.message.position for entry in takewhile(lambda entry: entry.old, ordered)]
         notify_after = self._preferences.notify_after
         notify_after[self._room.id] = max([notify_after.get(self._room.id, START), *history])
 
-    def save(self) -> None:
-        """Put positions and ids, but no content, into the preferences, so that the next launch continues from here."""
+    def save(self, last_id: str) -> None:
+        """Put positions and ids, but no content, into the preferences. `last_id` is that of the room's last message."""
         read = self._preferences.read_position(self._room.id)
         unread = {entry.message.position for kind in KINDS for entry in self._unread.news(kind, read)}
-        self._preferences.unread[self._room.id] = SavedUnread(position=self.position, messages=unread).model_dump_json()
+        saved = SavedUnread(position=self.position, id=last_id, messages=unread)
+        self._preferences.unread[self._room.id] = saved.model_dump_json()
         self._preferences.open_items[self._room.id] = self.items.save(datetime.now(UTC))
 
     def summarize(self) -> Summary:
@@ -172,7 +191,8 @@ class RoomState:
         room_id = self._room.id
         inputs = (
             self.position,
-            self.notifies_history,
+            self.has_items,
+            self.holds_series,
             self._room.change_count,  # deletions, roles and retention
             self._client.admin.directory.sequence,  # revocations
             preferences.read_position(room_id),
@@ -192,7 +212,7 @@ class RoomState:
         important = [entry for kind in IMPORTANT for entry in news[kind]]
         max_age = self._room.retention.max_age
         is_active = self._room.role is not None and not self._room.archived
-        gaps = self.items.gaps(now, max_age) if self.complete else ["still being read"]
+        gaps = self.items.gaps(now, max_age) if self.has_items else ["still being read"]
         next_change = self.items.next_change(now, max_age)
         return Summary(
             important=sum(not self._preferences.has_read(entry.message) for entry in important),
@@ -206,16 +226,16 @@ class RoomState:
 
     def _choose_wanted(self, news: dict[Kind, list[Entry]]) -> dict[Kind, list[Entry]]:
         start = self._preferences.notify_after.get(self._room.id, START)
-        if not self.notifies_history:
-            start = max(start, self._history_end)
         kinds = _NOTIFIED_KINDS[self._preferences.level(self._room.id)]
         found = {kind: [entry for entry in news[kind] if entry.message.position > start] for kind in kinds}
         in_series = [entry for entries in found.values() for entry in entries if entry.series]
         latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
-        if not self.complete:  # a resolution may turn out to be older than the failure
+        if not self.has_items:  # a resolution may turn out to be older than the failure
             found.pop("resolved", None)
 
         def is_wanted(entry: Entry) -> bool:
+            if entry.series and self.holds_series and entry.message.position <= self._history_end:
+                return False
             is_replaced = latest.get(entry.series, entry) is not entry
             return not (is_replaced or entry.old or self._preferences.has_read(entry.message))
 
@@ -240,7 +260,7 @@ class RoomState:
 
         Each has the time at which this interface first saw it, in Unix seconds, because senders choose their own times.
         """
-        if not self.complete:
+        if not self.has_items:
             return {}
         preferences = self._preferences
         known = preferences.remind_from.get(self._room.id, {})

@@ -5,6 +5,7 @@ import json
 import os
 import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus, run_bus_sync
 from tests.support.cli import CliUser, interrupt
 from tests.support.daemon import Daemon, fork
-from tests.support.processes import kill_nats_server, nats_server_pids
+from tests.support.processes import nats_server_pids
 from unibus.client._config.identity_file import save_identity
 
 
@@ -41,7 +42,8 @@ def test_send_reports_stall(daemon: RunningBus, tmp_path: Path) -> None:
     *_, last = filter(None, result.err.splitlines())
     assert json.loads(last)["note"].endswith("may not have been stored: the connection to the bus is closed")
     assert (result.status, result.out) == (130, "")
-    kill_nats_server(daemon.data_dir)
+    with suppress(ProcessLookupError):  # on a busy machine, the daemon has already replaced its frozen server
+        os.kill(server, signal.SIGKILL)
     assert ada.finish(sender).out.startswith("sent ")
 
 

@@ -24,7 +24,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.questions import DISGUISED, REVEALED, raw_question
-from tests.support.ui import account_of, call, session_for, wait_phase, wait_state
+from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus import Alert, Client, Message, Position, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.ui.account import Account
@@ -670,7 +670,8 @@ async def test_the_desktop_is_notified_without_a_tab(
             for text in ("firing", "resolved"):
                 await team.bob.send(text, headers={"sequence-id": "disk"})
                 await wait_until(lambda: service.texts()[1:] == [("bob in ops", text)])  # noqa: B023 - awaited here
-            await wait_state(http, lambda state: state["next_notice"] is None)  # the service's reply has arrived
+            while (await wait_phase(http, "ready"))["next_notice"]:  # until the service's reply has arrived
+                pass
             async with http.post("/api/notifications/take") as response:
                 assert await response.json() == []
             await call(http, f"rooms/{team.bob.id}/read", position=str((await team.bob.history(1))[0].position))

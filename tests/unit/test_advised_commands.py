@@ -75,7 +75,7 @@ _PROSE |= {"for", "log", "notifications", "on", "private", "run", "source", "to"
 # Files that also name the options of other programs, or style variables.
 _FOREIGN_OPTIONS = re.compile(
     r"server/backup/age|apps/ui/static/components"
-    r"|deploy/(bundle|host_facts|node_installer|pins|release|remote|services|workspace)"
+    r"|deploy/(cluster/(bundle|host_facts|workspace)|hosts/remote|node_installer|pins|release|services)"
 )
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")
 _INVOCATION = re.compile(

@@ -15,6 +15,8 @@ NOT_LONG := not slow and not large and not deploy and not chaos and not faults a
 QUICK_PATHS = $(filter-out tests/system/,$(dir $(wildcard tests/*/__init__.py))) $(shell grep -rl --include='*.py' mark.smoke tests/system)
 # Containers often disable the bytecode cache, which would make every daemon that a test starts recompile unibus.
 export PYTHONDONTWRITEBYTECODE :=
+# These suites connect only to their own servers. Loading the system's certificates would slow every program they start.
+PYTEST_IN_CI = SSL_CERT_FILE=/dev/null $(BIN)/python -m pytest --dist worksteal
 
 .DEFAULT_GOAL := help
 .PHONY: help install run check docs site bench lock release-check freeze clean
@@ -51,12 +53,12 @@ run: $(RUNTIME) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
 test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
-	tests/run-in-memory 3 $(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and not extended and $(NOT_LONG)" $(QUICK_PATHS)
+	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3 -m "not system and not extended and $(NOT_LONG)" $(QUICK_PATHS)
 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	tests/run-in-memory 8 $(BIN)/python -m pytest -n 5 --dist worksteal -m "(system or extended) and $(NOT_LONG)"
+	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 5 -m "(system or extended) and $(NOT_LONG)"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data, and the real coding agents; too long for CI
 	@tests/install-packages $(PACKAGES)

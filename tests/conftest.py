@@ -6,6 +6,7 @@ The summary hook is here because the xdist controller loads only the top-level c
 import gc
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -232,6 +233,19 @@ def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
         yield
 
 
+def pytest_collection() -> None:
+    """Pause the garbage collector until `pytest_collection_finish`. It would only scan what stays alive."""
+    gc.disable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep `make test` from importing a module, in every worker, only to deselect all its tests."""
+    path = collection_path.relative_to(config.rootpath).as_posix()
+    if "not extended" in config.option.markexpr and path.startswith(EXTENDED):
+        return True
+    return None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark what `make test` leaves to `make test-system`, and what that leaves to `make test-slow`."""
@@ -248,6 +262,7 @@ def pytest_collection_finish() -> None:
     """Spare the garbage collector the whole suite. Scanning it stalls an in-process broker past its login timeout."""
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

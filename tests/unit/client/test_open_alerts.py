@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime, timedelta
+from itertools import dropwhile
 from unittest.mock import patch
 
 import pytest
@@ -46,11 +47,14 @@ class Stored(Timeline):
     async def frame_messages(self, position: Position) -> list[Message]:
         return [message for message in self.stored if message.position.sequence == position.sequence]
 
-    async def messages(self, since: datetime, *, follow: bool) -> AsyncGenerator[Message, None]:
+    async def messages(self, since: datetime | Position, *, follow: bool) -> AsyncGenerator[Message, None]:
         assert not follow
-        for message in self.stored:
-            if stored_at(message) >= since:
-                yield message
+        if isinstance(since, Position):
+            rest = dropwhile(lambda message: message.position <= since, self.stored)
+        else:
+            rest = dropwhile(lambda message: stored_at(message) < since, self.stored)
+        for message in rest:
+            yield message
 
 
 def summary(items: OpenItems) -> list[object]:
@@ -216,6 +220,37 @@ async def test_removed_alerts_are_reported_for_a_week() -> None:
     items = await loading.restore(room, (await loading.restore(room, saved)).save(NOW))
     assert items.gaps(NOW) == ["retention or a restore removed 2 open alerts from ada"]
     assert items.gaps(NOW + timedelta(days=8)) == []
+
+
+async def test_removed_question_is_reported_until_its_deadline() -> None:
+    room = Stored()
+    deadline = NOW + timedelta(hours=1)
+    question = QUESTION | {"deadline": int(deadline.timestamp())}
+    asked, deleted, answered = [room.send("Deploy?", "", question=question) for _ in range(3)]
+    room.add(BOB, "deny", reply_to=answered.id)
+    room.send("chat", "")
+    saved = room.items.save(NOW)
+    room.deleted.add(deleted.id)
+    room.stored = [asked]
+    assert (await loading.restore(room, saved)).gaps(NOW) == []
+    room.stored.clear()
+    items = await loading.restore(room, (await loading.restore(room, saved)).save(NOW))
+    assert items.gaps(NOW) == ["retention or a restore removed an open question from ada"]
+    assert items.gaps(deadline) == []
+
+
+@pytest.mark.parametrize("has_caught_up", [False, True])
+@pytest.mark.parametrize("is_last_stored", [False, True])
+async def test_alerts_are_found_after_the_servers_clock_is_set_back(has_caught_up: bool, is_last_stored: bool) -> None:
+    room = Stored()
+    room.send("hi", "", days=1)
+    saved = room.items.save(NOW)
+    if not is_last_stored:
+        room.stored.clear()
+    room.send(days=2, status="firing")
+    if has_caught_up:
+        room.send("bye", "")
+    assert summary(await loading.restore(room, saved)) == summary(room.items) != []
 
 
 async def test_the_start_of_the_search_is_saved() -> None:

@@ -45,6 +45,14 @@ class SavedCheck(BaseModel):
     retirement: tuple[str, str] | None = None  # the user id and the message id
 
 
+class SavedQuestion(BaseModel):
+    """What is needed to report an unanswered question if it is gone."""
+
+    sender_id: str
+    handle: str
+    deadline: AwareDatetime
+
+
 class SavedItems(BaseModel):
     """The last message that was applied, and by id, the frame of each message that the open items consist of."""
 
@@ -61,6 +69,8 @@ class SavedItems(BaseModel):
     # Nor does 0.2.1. Overdue alerts are only in `checks`, or it would show their pings as open alerts.
     timing: dict[str, Timing] = {}  # by the id of each series' latest message
     checks: list[SavedCheck] | None = None
+    # Nor does 0.3.0.
+    unanswered: dict[str, SavedQuestion] = {}  # by message id
 
 
 def is_relevant(message: Message) -> bool:
@@ -107,6 +117,12 @@ def _is_worth_saving(state: AlertState, now: datetime) -> bool:
     # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
     reply = None if state._end else state.resolution
     return state.is_open or (reply is not None and now - stored_at(reply) < LOOK_BACK)
+
+
+def _save_question(state: QuestionState) -> SavedQuestion:
+    return SavedQuestion(
+        sender_id=state.message.sender_id, handle=state.message.handle, deadline=state.question.deadline
+    )
 
 
 def _list_messages(state: AlertState | QuestionState) -> set[Message]:
@@ -227,7 +243,7 @@ class OpenItems:
         return [state for state in states if not _has_outlived(state, now, max_age)]
 
     def gaps(self, now: datetime, max_age: int | None = None) -> list[str]:
-        """Return a sentence for each reason why `waiting` may be incomplete. Each lasts for seven days.
+        """Return a sentence for each reason why `waiting` may be incomplete. Each lasts for seven days at most.
 
         Args:
             now: The current time, with a time zone.
@@ -285,6 +301,9 @@ class OpenItems:
             "started_at": {state.message.id: state._started_at for state in alerts},
             "timing": {state.message.id: state._timing for state in alerts},
             "checks": [check for check in checks if check],
+            "unanswered": {
+                state.message.id: _save_question(state) for state in questions if state.status(now) == "open"
+            },
         }
         return SavedItems.model_validate(saved).model_dump_json()
 

@@ -41,7 +41,7 @@ class _Room(Protocol):
 
     async def frame_messages(self, position: Position) -> list[Message]: ...
 
-    def messages(self, since: datetime, *, follow: bool) -> AsyncGenerator[Message, None]: ...
+    def messages(self, since: datetime | Position, *, follow: bool) -> AsyncGenerator[Message, None]: ...
 
 
 async def look_back(room: _Room, *, find_old_checks: bool = True) -> OpenItems:
@@ -132,6 +132,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
             items._add_alert(first)
     for sentence in describe_removed(_list_removed(room, state, found), "retention or a restore"):
         items._gaps[sentence] = datetime.now(UTC)
+    _report_removed_questions(room, items, state, found)
     for check in state.checks or ():
         _restore_check(room, items, check, found)
     items = await _read_on(room, items, state.stored_at, state.position)
@@ -200,6 +201,15 @@ def _list_removed(room: _Room, state: SavedItems, found: Container[str]) -> list
     return handles
 
 
+def _report_removed_questions(room: _Room, items: OpenItems, state: SavedItems, found: Container[str]) -> None:
+    """Add a gap, which lasts until its deadline, for each unanswered question that is gone but was not deleted."""
+    now = datetime.now(UTC)
+    for message_id, question in sorted(state.unanswered.items(), key=lambda item: item[1].deadline):
+        if message_id not in found and not room._is_deleted(question.sender_id, message_id):
+            sentence = f"retention or a restore removed an open question from {question.handle}"
+            items._gaps[sentence] = min(now, question.deadline - LOOK_BACK)
+
+
 async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
     """Apply the messages that came after a position, or were stored after a time."""
 
@@ -210,8 +220,7 @@ async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Positi
     items._last = newest[0] if newest else None
     if not any(map(is_new, newest)):
         return items
-    # A time, unlike a position, means the same after a restore. The server rounds it, so ask for a little more.
-    async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
+    async with aclosing(_read_from_earlier(room, since, after)) as messages:
         async for message in messages:
             if is_new(message):
                 items.add(message)
@@ -220,3 +229,22 @@ async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Positi
             if message.position.offset % PAGE_SIZE == 0:
                 await asyncio.sleep(0)  # a long backlog must not block the event loop
     return items
+
+
+async def _read_from_earlier(room: _Room, since: datetime, after: Position) -> AsyncGenerator[Message, None]:
+    """Yield the messages from a time or a position, whichever is earlier. `START` means that only the time counts.
+
+    Only the time stays valid after a restore, and only the position after the server's clock is set back.
+    """
+    # The server rounds the time, so ask for a little more.
+    async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
+        first = await anext(messages, None)
+        if first is not None and (after == START or first.position <= after):
+            yield first
+            async for message in messages:
+                yield message
+            return
+    if after != START:
+        async with aclosing(room.messages(after, follow=False)) as messages:
+            async for message in messages:
+                yield message

@@ -67,6 +67,15 @@ async def test_slower_run_that_saves_last_loses_nothing(room: Room, tmp_path: Pa
     assert await run(tmp_path, room) == ["disk", "fan"]
 
 
+async def test_saved_time_in_the_future_hides_nothing(room: Room) -> None:
+    """That is what remains after the server's clock is set back."""
+    saved = json.loads((await room.open_items()).save(datetime.now(UTC)))
+    saved["stored_at"] = (datetime.now(UTC) + timedelta(hours=1)).isoformat()
+    await room.send(Alert("fan", status="firing"))
+    items = await room.open_items(json.dumps(saved))
+    assert [alert.message.text for alert in items.alerts.values()] == ["disk", "fan"]
+
+
 async def test_interface_may_know_older_alerts(room: Room, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     saved = (await room.open_items()).save(datetime.now(UTC))
     monkeypatch.setattr(loading, "LOOK_BACK", timedelta(0))

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import shutil
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
@@ -20,7 +21,7 @@ from tests.support.cli import CliUser
 from tests.support.devices import random_identity
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
 from tests.support.ui import account_of, call, wait_phase
-from unibus import Client, Profile, connect
+from unibus import Alert, Client, Profile, Room, connect
 from unibus._facade import new_identity, read_token, redeem_token
 from unibus._util import disk_reserve
 from unibus.admin import new_recovery_code
@@ -28,7 +29,8 @@ from unibus.apps.ui import hosting, spool
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.phones.pairing import MAX_HOSTED_BROWSERS, HostedPairings, hosted_profile, hosted_profiles
 from unibus.apps.ui.public import ATTEMPT_BURST, COOKIE, POLL_INTERVAL
-from unibus.apps.ui.rooms.feed import HOSTED_RECENT_BYTES, RETRY_INTERVAL
+from unibus.apps.ui.rendering import worker
+from unibus.apps.ui.rooms.feed import HOSTED_RECENT_BYTES, RECENT_MESSAGES, RETRY_INTERVAL
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import Audience, audience_of
 from unibus.errors import ForbiddenError
@@ -362,6 +364,57 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
     await (await room.history(1))[0].delete()
     state = await wait_state(other, lambda state: state["rooms"][0]["deleted"])
     assert state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}"
+
+
+async def open_room(site: Site, handle: str) -> tuple[ClientSession, Room]:
+    """Return the browser of a new hosted user, and their only room."""
+    browser = await site.join(handle)
+    room = await site.ada.create_room(f"with {handle}")
+    await room.add(handle)
+    await wait_state(browser, lambda state: state["rooms"] and state["rooms"][0]["loaded"])
+    return browser, room
+
+
+async def test_slow_markdown_is_charged_to_its_sender(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    browser, room = await open_room(site, "viewer")
+    monkeypatch.setattr("unibus.apps.ui.views.messages.SENDER_QUOTAS", worker.SenderQuotas())
+    for name, value in (("NORMAL_MESSAGE_SECONDS", 0), ("QUOTA_BURST", 0), ("SENDER_RATE", 1e-12)):
+        monkeypatch.setattr(worker, name, value)  # so every sender has time for one message
+    await room.send("**one**", content_type="text/markdown")
+    await room.send("**two**", content_type="text/markdown")
+    last = await call(browser, f"rooms/{room.id}/messages", id="three", text="**three**", markdown=True)
+    await wait_state(browser, lambda state: state["rooms"][0]["last"] == last)
+    for expected in ([True, False, True], [False, False, False]):
+        page = await call(browser, f"rooms/{room.id}/older")
+        assert ["<strong>" in message["html"] for message in page["messages"]] == expected
+
+
+async def test_sending_does_not_wait_for_rendering(site: Site) -> None:
+    browser, room = await open_room(site, "writer")
+    release = threading.Event()
+    busy = asyncio.create_task(worker.run_job(release.wait))
+    try:
+        async with asyncio.timeout(30):
+            await call(browser, f"rooms/{room.id}/messages", id="hello", text="hello")
+    finally:
+        release.set()
+        await busy
+
+
+@pytest.mark.parametrize("flood", ["pings", "large"])
+async def test_flood_does_not_reset_the_unread_count(site: Site, flood: str) -> None:
+    browser, room = await open_room(site, flood)
+    for number in range(5):
+        await room.send(f"please read {number}")
+    if flood == "pings":
+        ping = Alert("", status="resolved", sequence_id="backup", expect=3600)
+        *_, last = await asyncio.gather(*(room.send(ping) for _ in range(RECENT_MESSAGES)))
+        expected = 5
+    else:
+        last = await room.send("a" * HOSTED_RECENT_BYTES)
+        expected = 6
+    state = await wait_state(browser, lambda state: state["rooms"][0]["last"] == f"{last.sequence}.{last.offset}")
+    assert state["rooms"][0]["unread"] == expected
 
 
 async def test_another_event_stream_ends_the_oldest(site: Site) -> None:

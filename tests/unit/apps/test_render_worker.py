@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from unibus.apps.ui.rendering import worker
-from unibus.apps.ui.rendering.body import EXPANDED, render_body
+from unibus.apps.ui.rendering.body import EXPANDED, MAX_UNFORMATTED_BRACKETS, render_body, unformat
 from unibus.apps.ui.rendering.worker import RenderQuota
 
 
@@ -51,3 +51,10 @@ def test_only_so_much_of_a_message_is_highlighted() -> None:
     block = "```py\n" + "pass\n" * 399 + "```\n"
     html = render_body(block.encode() * 7, "text/markdown", EXPANDED).html
     assert ['class="k"' in part for part in html.split("<pre>")[1:]] == [True] * 2 + [False] * 5
+
+
+def test_summary_is_made_from_only_so_many_links() -> None:
+    links = "[a](https://example.org) "
+    words = " ".join("a" * MAX_UNFORMATTED_BRACKETS)
+    assert unformat(links * MAX_UNFORMATTED_BRACKETS, "text/markdown") == words
+    assert unformat(links * (MAX_UNFORMATTED_BRACKETS + 1), "text/markdown") == f"{words}…"

@@ -197,7 +197,8 @@ def test_summaries_have_no_marks() -> None:
     text = "# Build\n**[api](https://example.com)**: `make` failed\n- in /srv/*/tmp/*.log\n```sh\nexit 1\n```"
     assert unformat(text, MARKDOWN) == "Build api: make failed in /srv/*/tmp/*.log exit 1"
     assert unformat("\x1b[31m**2**\x1b[0m", None) == "**2**"
-    assert unformat("[" * 1_000_000, MARKDOWN) == "[" * 1_000 + "…"
+    assert unformat("a" * 1_000_000, MARKDOWN) == "a" * 1_000 + "…"
+    assert unformat("[" * 1_000_000, MARKDOWN) == "[" * 10 + "…"
 
 
 def test_only_colour_codes_are_hidden() -> None:

@@ -110,7 +110,10 @@ class Session:
             with suppress(UnknownUserError):
                 await self._repeat(partial(self._run_client, profile))
             self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
-            self._client, self.error, self.feeds, self.invitations = None, None, {}, []
+            self._client = None
+            self.error = None
+            self.feeds = {}
+            self.invitations = []
             if self._server_origin:
                 await self._wait_out_rejection()
                 continue

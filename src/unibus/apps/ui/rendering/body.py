@@ -21,6 +21,7 @@ MAX_FORMATTED_CHARS = 16_000  # longer text is shown literally, so that a sender
 MAX_BLOCK_CHARS = 2_000  # the time to lay out a paragraph can grow with the square of its length
 _BLOCK = re.compile(rf".{{1,{MAX_BLOCK_CHARS}}}\Z|.{{0,{MAX_BLOCK_CHARS}}}\n|.{{{MAX_BLOCK_CHARS}}}", re.DOTALL)
 MAX_UNFORMATTED_CHARS = 1_000  # of which a summary is made
+MAX_UNFORMATTED_BRACKETS = 10  # each makes the parser look for a link, and notifications are made on the event loop
 _COLOUR = re.compile(r"\x1b\[[0-9;:]{0,64}m")  # SGR. Other escape sequences can hide text, so they are spelled out.
 # A colour, box drawing, a tab, or columns. Two spaces alone may be a slip, or follow a sentence.
 _OUTPUT = re.compile(r"\x1b\[|[\u2500-\u257f]|\t|\S {3,}+\S|[^\s.!?]  \S.*[^\s.!?]  \S")
@@ -78,19 +79,29 @@ def is_output(text: str, content_type: str | None) -> bool:
 def unformat(text: str, content_type: str | None) -> str:
     """Return the start of a body without colour codes and Markdown's marks."""
     start = _COLOUR.sub("", text[:MAX_UNFORMATTED_CHARS])
+    is_cut = len(text) > MAX_UNFORMATTED_CHARS
     if _media_type(content_type) == MARKDOWN:
+        parts = start.split("[")
+        if len(parts) > MAX_UNFORMATTED_BRACKETS + 1:
+            start = "[".join(parts[: MAX_UNFORMATTED_BRACKETS + 1])
+            is_cut = True
         with suppress(Exception):  # as in `render_body`
             start = strip_markdown(start) or start
-    return f"{start}…" if len(text) > MAX_UNFORMATTED_CHARS else start
+    return f"{start}…" if is_cut else start
 
 
 def _media_type(content_type: str | None) -> str:
     return (content_type or "").partition(";")[0].strip().lower()
 
 
+def may_be_code(text: str) -> bool:
+    """Return whether `choose_content_type` may have to parse a text, which only the thread that renders can do."""
+    return len(text) <= MAX_FORMATTED_CHARS and ("```" in text or "~~~" in text)
+
+
 def choose_content_type(text: str, *, markdown: bool) -> str | None:
     """Return the content type for what the user typed: Markdown if they asked, or if it would only format code."""
-    if markdown or (len(text) <= MAX_FORMATTED_CHARS and formats_only_code(text)):
+    if markdown or (may_be_code(text) and formats_only_code(text)):
         return MARKDOWN
     return None
 

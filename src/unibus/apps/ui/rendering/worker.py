@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
@@ -11,6 +12,8 @@ from unibus._util.rate_limit import TokenBucket
 SLICE_SECONDS = 0.05  # of CPU time, after which a page of messages lets other jobs run
 QUOTA_RATE = 0.25  # CPU seconds per second. The thread holds the GIL, so a busy one also slows the event loop.
 QUOTA_BURST = 2.0  # CPU seconds
+NORMAL_MESSAGE_SECONDS = 0.02  # of CPU time to format one, which is not charged to its sender
+SENDER_RATE = 0.05  # CPU seconds per second
 _THREAD = ThreadPoolExecutor(1, "render")
 T = TypeVar("T")
 
@@ -60,3 +63,26 @@ class RenderQuota:
             finally:
                 await asyncio.wait([running])  # a job cannot be stopped, so aborting its request must not end the turn
                 self._seconds.charge(cost, time.monotonic())
+
+
+class SenderQuotas:
+    """Limits the time that each sender's slow messages take to format, for all readers together.
+
+    Otherwise the readers would pay for what a sender has crafted, each of them and on every load. Use it only in the
+    thread.
+    """
+
+    def __init__(self) -> None:
+        self._seconds: defaultdict[str, TokenBucket] = defaultdict(lambda: TokenBucket(SENDER_RATE, QUOTA_BURST))
+
+    def is_exhausted(self, sender_id: str) -> bool:
+        """Return whether the sender's messages must be shown without formatting for now."""
+        return self._seconds[sender_id].available(time.monotonic()) < 0
+
+    def charge(self, sender_id: str, seconds: float) -> None:
+        """Record the CPU time that one message took."""
+        if seconds > NORMAL_MESSAGE_SECONDS:
+            self._seconds[sender_id].charge(seconds - NORMAL_MESSAGE_SECONDS, time.monotonic())
+
+
+SENDER_QUOTAS = SenderQuotas()

@@ -304,7 +304,8 @@ class RoomFeed:
         self._counted = None
         self._deleted.append(DeletionView(sender=event.user_id or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
-            self._deleted, self._timeline = [], secrets.token_hex(8)
+            self._deleted = []
+            self._timeline = secrets.token_hex(8)
 
     def view(self) -> RoomView:
         """Describe the room."""
@@ -335,7 +336,7 @@ class RoomFeed:
             deleted=self._deleted,
             last=str(self.last),
             read=str(read),
-            unread=max(self._unread_count, summary.important),
+            unread=max(self._unread_count, summary.unread),  # the former includes repeats, but only the recent ones
             important=summary.important,
             level=self._preferences.level(self.room.id),
             backup_minutes=self._preferences.backup_minutes.get(self.room.id, DEFAULT_BACKUP_MINUTES),
@@ -418,11 +419,14 @@ class RoomFeed:
 
     async def search(self, query: str, before: Position | None) -> tuple[list[Message], int, Position | None]:
         """Find messages with all words of `query`, newest first. Also return how many were read and where to resume."""
-        words, matches, searched = query.casefold().replace("’", "'").split(), [], 0  # phones curl apostrophes
+        words = query.casefold().replace("’", "'").split()  # phones curl apostrophes
+        matches = []
+        searched = 0
         while True:
             page = await self.history(SEARCH_PAGE_SIZE, before)
             for message in reversed(page):
-                before, searched = message.position, searched + 1
+                before = message.position
+                searched += 1
                 text = f"{message.handle} {plain_text(message)}".casefold().replace("’", "'")
                 if all(word in text for word in words):
                     matches.append(message)

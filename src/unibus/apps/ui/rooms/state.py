@@ -39,7 +39,8 @@ class Summary:
     """Everything that pages and notifications need from a room's state.
 
     Attributes:
-        important: The number of unread mentions and urgent alerts.
+        unread: The number of unread messages that are still news.
+        important: How many of those are mentions and urgent alerts.
         wanted: The messages that may notify, oldest first. Of those with one sequence id, that is the latest.
         waiting: The questions and alerts that need this user.
         items: All questions and alerts, also those that have recently ended, by the hash of their `item_tag`.
@@ -48,6 +49,7 @@ class Summary:
         expires_at: When time alone will change it, in Unix seconds, or infinity.
     """
 
+    unread: int
     important: int
     wanted: dict[Kind, list[Entry]]
     waiting: list[QuestionState | AlertState]
@@ -225,12 +227,14 @@ class RoomState:
         read = self._preferences.read_position(self._room.id)
         news = {kind: self._unread.news(kind, read) for kind in KINDS}
         important = [entry for kind in IMPORTANT for entry in news[kind]]
+        messages = [entry.message for kind in KINDS for entry in news[kind] if not OpenItems.is_ping(entry.message)]
         max_age = self._room.retention.max_age
         is_active = self._room.role is not None and not self._room.archived
         gaps = self.items.gaps(now, max_age) if self.has_items else ["still being read"]
         next_change = self.items.next_change(now, max_age)
         items: dict[str, QuestionState | AlertState] = {**self.items.questions, **self.items.alerts}
         return Summary(
+            unread=sum(not self._preferences.has_read(message) for message in messages),
             important=sum(not self._preferences.has_read(entry.message) for entry in important),
             wanted=self._choose_wanted(news),
             waiting=self.items.waiting(self._user, now, max_age) if is_active else [],

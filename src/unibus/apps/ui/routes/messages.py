@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from aiohttp import web
 
 from unibus import Message, Position, QuestionState
 from unibus._util.text import MARKDOWN
-from unibus.apps.ui.rendering.body import choose_content_type
+from unibus.apps.ui.rendering.body import choose_content_type, may_be_code
 from unibus.apps.ui.rendering.worker import run_job, take_slice
 from unibus.apps.ui.routes.table import RENDER_QUOTA, Audience, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
@@ -196,7 +197,11 @@ async def _send_message(call: Call, params: _Draft) -> str:
             reply_to = target.id  # the reply is still sent, without a hint
     if isinstance(reply_to, Message) and _approves(params.text, reply_to) and not params.shown:
         raise InvalidInputError("this reply would approve a question: read all of it, and then use its button")
-    content_type = await _in_renderer(call, lambda: choose_content_type(params.text, markdown=params.markdown))
+    choose = partial(choose_content_type, params.text, markdown=params.markdown)
+    if may_be_code(params.text):
+        content_type = await _in_renderer(call, choose)
+    else:  # without waiting for what others render
+        content_type = choose()
     position = await call.feed.send(
         params.id, params.text, reply_to, params.blob, content_type=content_type, attempted=params.attempted
     )

@@ -11,13 +11,13 @@ from unibus._facade import closing_of
 from unibus._util.characters import MAX_QUESTION_CHARS, excerpt, reveal, reveal_question
 from unibus.apps.ui.rendering.body import EXPANDED, Body, is_output, render_body, unformat
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
+from unibus.apps.ui.rendering.worker import SENDER_QUOTAS
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.people import label_user
 from unibus.apps.ui.wording import source_label
 from unibus.model.alerts import check_link, read_actions, strip_links
 
 MAX_PREVIEW_BYTES = 10 * 2**20
-MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 _SHELL_SYNTAX = re.compile(r"[#;|&`$]")
 _DIFF_STYLES = {"+": "added", "-": "removed"}
 MAX_SUMMARY_CHARS = 140
@@ -206,13 +206,12 @@ def mentions_user(message: Message, handle: str) -> bool:
 
 
 def message_views(messages: list[Message], client: Client) -> Iterator[MessageView]:
-    """Describe messages, without formatting once that has taken too long."""
+    """Describe messages, without formatting while their sender's have taken too long."""
     handles = {user.handle for user in client.admin.directory.users.values()}
-    spent = 0.0
     for message in messages:
         started = time.thread_time()
-        view = _message_view(message, client, handles, literal=spent > MAX_RENDER_CPU_SECONDS)
-        spent += time.thread_time() - started
+        view = _message_view(message, client, handles, literal=SENDER_QUOTAS.is_exhausted(message.sender_id))
+        SENDER_QUOTAS.charge(message.sender_id, time.thread_time() - started)
         yield view
 
 

@@ -129,8 +129,7 @@ class AccessControl:
         while len(body) <= limit and (chunk := await read_chunk(request)):
             cost = (len(body) + len(chunk)) // BYTES_PER_REQUEST - len(body) // BYTES_PER_REQUEST
             body += chunk
-            # Tokens return with time, so there is no event to wait for.
-            while cost and (delay := self._requests.acquire_or_delay(token.name, time.monotonic(), cost)):  # noqa: ASYNC110
+            while cost and (delay := self._requests.acquire_or_delay(token.name, time.monotonic(), cost)):  # noqa: ASYNC110 - tokens return with time, so there is no event to wait for
                 await asyncio.sleep(delay)
         return bytes(body)
 

@@ -70,7 +70,9 @@ def reads_environment(tree: ast.AST) -> bool:
 
 
 def test_only_configuration_reads_the_environment() -> None:
-    readers = [path for path in SOURCE.rglob("*.py") if reads_environment(ast.parse(path.read_text("utf-8")))]
+    sources = {path: path.read_text("utf-8") for path in SOURCE.rglob("*.py")}
+    suspects = {path: text for path, text in sources.items() if "environ" in text or "getenv" in text}
+    readers = [path for path, text in suspects.items() if reads_environment(ast.parse(text))]
     passes_it_on = SOURCE / "cli/rooms/job_process.py", SOURCE / "apps/ui/instance.py"  # to a child process
     client = SOURCE / "client/_config/profiles.py"
     one_per_program = CONFIG_PACKAGE / "flags.py", client, SOURCE / "deploy/services/host.py"

@@ -6,7 +6,7 @@ import os
 import resource
 import shutil
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -64,7 +64,7 @@ class Scenario:
     endpoint: BusEndpoint
     room: Room
     source: Path
-    data: bytes
+    data: bytes = field(repr=False)  # asyncio formats the result of a fixture, which would take a second
 
     def stored_files(self) -> list[str]:
         root = self.endpoint.data_dir / "blobs"

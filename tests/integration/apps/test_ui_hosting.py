@@ -24,6 +24,7 @@ from tests.support.ui import account_of, call, wait_phase
 from unibus import Alert, Client, Profile, Room, connect
 from unibus._facade import new_identity, read_token, redeem_token
 from unibus._util import disk_reserve
+from unibus._util.characters import MAX_QUESTION_CHARS
 from unibus.admin import new_recovery_code
 from unibus.apps.ui import hosting, spool
 from unibus.apps.ui.account import Account
@@ -387,6 +388,11 @@ async def test_slow_markdown_is_charged_to_its_sender(site: Site, monkeypatch: p
     for expected in ([True, False, True], [False, False, False]):
         page = await call(browser, f"rooms/{room.id}/older")
         assert ["<strong>" in message["html"] for message in page["messages"]] == expected
+
+    await room.send_question("Run this?", ["viewer"], code="true\n" * (MAX_QUESTION_CHARS // 4), timeout=3600)
+    await wait_state(browser, lambda state: state["rooms"][0]["last"] != last)
+    page = await call(browser, f"rooms/{room.id}/older")
+    assert page["messages"][-1]["question"]["for_me"]
 
 
 async def test_sending_does_not_wait_for_rendering(site: Site) -> None:

@@ -18,6 +18,7 @@ from unibus.apps.ui.wording import source_label
 from unibus.model.alerts import check_link, read_actions, strip_links
 
 MAX_PREVIEW_BYTES = 10 * 2**20
+MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 _SHELL_SYNTAX = re.compile(r"[#;|&`$]")
 _DIFF_STYLES = {"+": "added", "-": "removed"}
 MAX_SUMMARY_CHARS = 140
@@ -206,12 +207,19 @@ def mentions_user(message: Message, handle: str) -> bool:
 
 
 def message_views(messages: list[Message], client: Client) -> Iterator[MessageView]:
-    """Describe messages, without formatting while their sender's have taken too long."""
+    """Describe messages, without formatting once the page or their sender's messages have taken too long."""
     handles = {user.handle for user in client.admin.directory.users.values()}
+    spent = 0.0
     for message in messages:
+        # Any reader can use up a sender's quota, which must not take the buttons from a question.
+        has_quota = message.question is None
+        is_exhausted = has_quota and SENDER_QUOTAS.is_exhausted(message.sender_id)
         started = time.thread_time()
-        view = _message_view(message, client, handles, literal=SENDER_QUOTAS.is_exhausted(message.sender_id))
-        SENDER_QUOTAS.charge(message.sender_id, time.thread_time() - started)
+        view = _message_view(message, client, handles, literal=is_exhausted or spent > MAX_RENDER_CPU_SECONDS)
+        seconds = time.thread_time() - started
+        spent += seconds
+        if has_quota:
+            SENDER_QUOTAS.charge(message.sender_id, seconds)
         yield view
 
 

@@ -82,11 +82,11 @@ class CliUser:
 
     def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
         """Wait for a started command to exit."""
-        try:
-            out, err = process.communicate(stdin, timeout=COMMAND_TIMEOUT)
-        finally:
-            process.kill()
-            process.wait()
+        with process:  # pipes that a timeout leaves open would fail a later test, when they are collected
+            try:
+                out, err = process.communicate(stdin, timeout=COMMAND_TIMEOUT)
+            finally:
+                process.kill()
         return _build_result(process.returncode, out or b"", err)
 
     def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:

@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
-from unibus.cli import start
+from unibus.cli import context, start
 
 _CONTEXT = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload([__name__, "tests.support.preload"])
@@ -23,6 +23,8 @@ _PROGRAMS = {"unibus": start.command, "unibus-membershipd": start.daemon}
 DEVNULL = Path(os.devnull)
 NEXT_RELEASE = "TEST_NEXT_RELEASE"
 """The variable that makes a forked program the next release; see `next_release.programs`."""
+MAX_LOG_AGE = "TEST_MAX_LOG_AGE"
+"""The variable that sets after how many seconds a forked command fetches a log again."""
 
 
 def launch(
@@ -130,6 +132,8 @@ def _run_child(
     os.environ.update(environment)
     time.tzset()
     sys.argv = [str(Path(sys.executable).with_name(program)), *arguments]
+    if MAX_LOG_AGE in environment:
+        context.MAX_LOG_AGE = float(environment[MAX_LOG_AGE])
     if NEXT_RELEASE in environment:
         from tests.support.next_release import additions
 

@@ -78,7 +78,7 @@ async def start_export(data_dir: Path, path: Path, *flags: str) -> asyncio.subpr
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        env={"HOME": str(data_dir.parent), "PATH": os.environ["PATH"]},
+        env={"HOME": str(data_dir.parent), "PATH": os.environ["PATH"], "SSL_CERT_FILE": os.devnull},
     )
 
 

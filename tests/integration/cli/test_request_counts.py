@@ -1,22 +1,15 @@
 """How many HTTP requests the common commands make. Each begins with two: the bus's description and the directory."""
 
 import re
-import sys
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
+from tests.support import forkserver
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus_sync
 from tests.support.cli import CliUser
-
-# On a busy machine, a command can take so long that it rightly fetches a log again.
-PROGRAM = f"""#!{sys.executable}
-from unibus.cli import context, start
-context.MAX_LOG_AGE *= 100
-start.command()
-"""
 
 
 def count_requests(daemon: RunningBus) -> int:
@@ -49,8 +42,9 @@ def test_commands_repeat_no_request(tmp_path: Path) -> None:
     }
     excess = {}
     with run_bus_sync(tmp_path) as daemon:
-        ada = CliUser(tmp_path / "ada", daemon.url, program=tmp_path / "ada" / "unibus")
-        ada.write("unibus", PROGRAM, 0o700)
+        ada = CliUser(tmp_path / "ada", daemon.url)
+        # On a busy machine, a command can take so long that it rightly fetches a log again.
+        ada.environment[forkserver.MAX_LOG_AGE] = "500"
         ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
         ada.write("bob.card", identity("bob").card())
         for command, limit in limits.items():

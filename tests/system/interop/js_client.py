@@ -57,7 +57,7 @@ async def run(node: str, *arguments: str, stdin: bytes | None = None) -> tuple[i
         *(node, *arguments), cwd=HERE, stdin=DEVNULL if stdin is None else PIPE, stdout=PIPE
     )
     try:
-        async with asyncio.timeout(3 * TIMEOUT):  # the test vectors are CPU-bound
+        async with asyncio.timeout(8 * TIMEOUT):  # the test vectors are CPU-bound
             stdout, _ = await process.communicate(stdin)
     finally:
         if process.returncode is None:

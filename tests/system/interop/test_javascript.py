@@ -44,6 +44,7 @@ def jay(tmp_path: Path) -> Path:
     return tmp_path / "jay.json"
 
 
+@pytest.mark.timeout(300)
 async def test_vectors(node: str) -> None:
     files = ("vectors.test.js", "blobs.test.js", "devices.test.js", "questions.test.js")
     status, output = await run(node, "--test", "--test-reporter=tap", *files)

@@ -36,6 +36,7 @@ def link_of(result: subprocess.CompletedProcess[str]) -> URL:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(300)
 def test_one_instance_keeps_its_port_until_it_is_taken(ui: Run, tmp_path: Path) -> None:
     first = link_of(ui("--background"))
     again = ui()

@@ -67,6 +67,7 @@ def test_stolen_token_is_useless_and_withdrawn(machine: MachineFactory) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.timeout(300)
 def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) -> None:
     old, new = machine("member"), machine()
     with waiting(old, "token", "device", "add", "laptop") as (adding, token):

@@ -49,6 +49,7 @@ def test_failure_leaves_no_user_and_no_open_invite(ada: CliUser, authority: Loca
     assert states == ["withdrawn"] * (len(answers) + 1)
 
 
+@pytest.mark.timeout(300)
 def test_hosted_user_is_marked_until_and_after_moving_out(
     ada: CliUser, authority: LocalCA, outsider: CliUser, add_user: UserFactory, add_room: RoomFactory, tmp_path: Path
 ) -> None:

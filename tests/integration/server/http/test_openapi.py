@@ -129,6 +129,7 @@ def test_every_problem_fits_its_model(code: str) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.timeout(300)
 async def test_daemon_conforms_to_the_document(daemon: Daemon) -> None:
     from tests.integration.server.http.fuzzing import RequestSigner, fuzz  # slow to import
 

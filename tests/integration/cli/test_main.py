@@ -131,14 +131,14 @@ def _parse_command(arguments: list[str]) -> tuple[str, ...]:
     command: click.Command = group
     path: list[str] = []
     while isinstance(command, click.Group):
-        context = click.Context(command)
+        context = click.Context(command, **group.context_settings)  # click keeps a command's first help option
         _, (name, *arguments), _ = command.make_parser(context).parse_args(arguments)
         subcommand = command.get_command(context, name)
         assert subcommand is not None, name
         path.append(name)
         command = subcommand
     try:
-        command.make_context(path[-1], arguments)
+        command.make_context(path[-1], arguments, **group.context_settings)
     except click.BadParameter as error:
         if "does not exist" not in error.message:
             raise

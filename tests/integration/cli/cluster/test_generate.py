@@ -13,6 +13,7 @@ import pytest
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.example_cluster import NAMES, NODES, create_deploy_dir
 from tests.support.paths import ROOT
+from unibus.cli import main
 from unibus.cli.cluster.group import command as cluster_group
 from unibus.cli.cluster.hosts import roll
 from unibus.cli.output import with_global_options
@@ -63,7 +64,8 @@ def test_advice_keeps_the_directory_and_ssh_config(operator: CliUser) -> None:
     operator.run_ok(*shlex.split(advice))
     operator.run_ok(*options, "certs")
 
-    with click.Context(cluster_group) as group:
+    # click keeps the help option from a command's first context, also for later tests.
+    with click.Context(cluster_group, **main.group.context_settings) as group:
         cluster_group.parse_args(group, [*options[1:], "roll"])
         ssh_config = operator.home / "ssh.conf"
         with roll.make_context("roll", ["--ssh-config", str(ssh_config)], parent=group):

@@ -17,7 +17,14 @@ from typing import NamedTuple
 import aiohttp
 from yarl import URL
 
-from unibus._errors import NonceUnknownError, RestoreCooldownError, UnreachableError, UnrecognizedError, describe_errno
+from unibus._errors import (
+    NonceUnknownError,
+    RestoreCooldownError,
+    SignatureStaleError,
+    UnreachableError,
+    UnrecognizedError,
+    describe_errno,
+)
 from unibus._remedies import Advice, Remedy
 from unibus._util.tasks import check_loop, running_loop
 from unibus.client._http.nodes import MAX_NODES, endpoint_url
@@ -26,7 +33,7 @@ from unibus.client._http.server_nonces import ServerNonceCache
 from unibus.client._http.tls import certificate_error
 from unibus.client.outages import outage_log
 from unibus.crypto.encoding import b64u
-from unibus.crypto.httpsig import NONCE_HEADER, sign
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW, NONCE_HEADER, sign
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
     InvalidInputError,
@@ -194,6 +201,7 @@ class SignedSession:
 
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
             session, request_headers = self.require_open(), dict(headers or {})
+            created = int(self._clock())
             if bus is not None:
                 request_headers |= sign(
                     self._key,
@@ -201,7 +209,7 @@ class SignedSession:
                     str(url),
                     body,
                     bus=bus,
-                    created=int(self._clock()),
+                    created=created,
                     nonce=b64u(secrets.token_bytes(16)),
                     server_nonce=server_nonce,
                 )
@@ -224,7 +232,10 @@ class SignedSession:
                     outage_log().record_success("http")
                 return result
             async with result:
-                raise response_error(result, await read_body(result))
+                error = response_error(result, await read_body(result))
+            if _was_signed_during_cooldown(error, created):
+                raise RestoreCooldownError("the bus was just restored or migrated; retry shortly", retry_after=1.0)
+            raise error
 
         try:
             response = await (send(None) if bus is None else self._send_signed(node, send))
@@ -249,6 +260,17 @@ class SignedSession:
                 with suppress(NonceUnknownError):  # a load balancer chose another node
                     return await send(nonce)
             raise
+
+
+def _was_signed_during_cooldown(error: UnibusError, created: int) -> bool:
+    """Return whether a signature is stale although the clocks agree, so that a later one will be accepted.
+
+    That happens to a request that is in flight when a restore's cooldown ends, and to a client whose clock is behind.
+    """
+    server_time = error.extra.get("server_time")
+    if not isinstance(error, SignatureStaleError) or not isinstance(server_time, int):
+        return False
+    return abs(server_time - created) < MAX_CLOCK_SKEW
 
 
 async def _slices(body: PrehashedBody) -> AsyncGenerator[memoryview, None]:

@@ -29,21 +29,20 @@ from unibus._errors import (
     InviteRevokedError,
     InviteUsedError,
     LogRolledBackError,
-    RestoreCooldownError,
     SignatureStaleError,
     StartupError,
     UnreachableError,
 )
 from unibus.client._admin.backup import fetch_backup, read_progress
+from unibus.client._http.api import ControlApi
 from unibus.client.setup.bootstrap import create_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import read_token
 from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError
+from unibus.model.records import DIRECTORY
 from unibus.server.daemon.node import Node, open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot
-
-TIMEOUT = 20.0
 
 
 def list_names(directory: Path) -> list[str]:
@@ -58,13 +57,8 @@ def ignore_progress(*_: object) -> None:
 async def run_restored_node(data_dir: Path) -> AsyncIterator[BusEndpoint]:
     """Run a node on a restored directory and wait for the cooldown to pass."""
     async with run_bus(data_dir) as endpoint:
-        async with asyncio.timeout(TIMEOUT):
-            while True:
-                try:
-                    async with endpoint.connect_as("ada"):
-                        break
-                except (RestoreCooldownError, SignatureStaleError):
-                    await asyncio.sleep(0.1)
+        async with endpoint.connect_as("ada"):
+            pass
         yield endpoint
 
 
@@ -217,6 +211,29 @@ async def test_used_signatures_and_bootstrap_token_stay_invalid(
             with pytest.raises(BootstrapTokenError):
                 await create_bus(f"http://127.0.0.1:{port}", identity("eve"), token, "eve")
             assert not ready_node.state.data_dir.token_path.exists()
+
+
+async def test_request_signed_during_the_cooldown_is_signed_again(endpoint: RunningBus, tmp_path: Path) -> None:
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
+        await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)
+        bus_id = ada.id
+    await restore_backdated(tmp_path / "backup", tmp_path / "again")
+
+    async def read_directory(url: str, first_lag: float) -> None:
+        lags = iter([first_lag])
+        api = ControlApi(url, identity("ada").signing, lambda: time.time() - next(lags, 0))
+        api.bus = bus_id
+        await api.open()
+        try:
+            assert (await api.get_records(DIRECTORY, 0)).records
+        finally:
+            await api.close()
+
+    async with run_restored_node(tmp_path / "again") as restored:
+        await read_directory(restored.url, first_lag=httpsig.MAX_CLOCK_SKEW / 2)
+        with pytest.raises(SignatureStaleError, match="synchronize"):
+            await read_directory(restored.url, first_lag=httpsig.MAX_CLOCK_SKEW + 1)
 
 
 async def test_backup_contains_no_nonces(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:

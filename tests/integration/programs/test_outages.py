@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +14,8 @@ from aiohttp import web
 from tests.support.cli import UNIBUS, CliUser
 from unibus import Bot, Message, connect, sync
 from unibus.apps._web import serve
-from unibus.crypto.httpsig import sign
+from unibus.client._http.session import SignedSession
+from unibus.crypto.nkeys import SigningKey
 from unibus.errors import AccessError, UnibusError
 from unibus.testing import TemporaryBus
 
@@ -89,9 +90,12 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
     def read_log() -> str:  # the fixtures' client logs too, from a thread of its own
         return "\n".join(record.getMessage() for record in caplog.records if record.threadName == "MainThread")
 
-    def sign_ahead(*arguments: Any, created: int, **options: Any) -> object:
-        return sign(*arguments, created=created + 120, **options)
+    skew = {"seconds": 0}
 
+    def open_skewed_session(key: SigningKey, clock: Callable[[], float], *arguments: Any) -> SignedSession:
+        return SignedSession(key, lambda: clock() + skew["seconds"], *arguments)
+
+    monkeypatch.setattr("unibus.client._http.api.SignedSession", open_skewed_session)
     rooms = [room, *(bus.room.client.create_room(f"{handle}-{number}") for number in range(3))]
     for other in rooms[1:]:
         other.add(handle)
@@ -102,7 +106,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
         reply = tasks.create_task(alices.queue("q", workers=[handle]).submit("job"))
         assert await events.get() == "began job"
         with monkeypatch.context() as patch:
-            patch.setattr("unibus.client._http.session.sign", sign_ahead)
+            patch.setitem(skew, "seconds", 120)
             await asyncio.to_thread(bus.stop)
             bus.start()  # a daemon ends with the thread that started it
             while "synchronize" not in read_log():  # noqa: ASYNC110 - no event to wait for

@@ -123,6 +123,23 @@ async def test_ping_url(app_bus: AppBus) -> None:
         await source.gateway.revoke(source.name)
 
 
+async def test_any_status_but_up_is_a_failure(app_bus: AppBus) -> None:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        source = await add_source(app_bus, ada)
+        async with serve_gateway(app_bus, source.secret) as http:
+            for suffix in ("?status=down", "?status=error", "?status=", "/0?status=down", "?status=up&status=down"):
+                assert (await http.get(f"{source.ping_path}{suffix}&msg=disk+full&ping=")).status == 200
+                (failure,) = await source.open_alerts()
+                assert failure.message.text.startswith("disk full")
+
+                await http.get(f"{source.ping_path}?status=up&msg=OK&ping=")
+                assert await source.open_alerts() == []
+
+            await http.get(f"{source.ping_path}/fail?status=up")
+            assert len(await source.open_alerts()) == 1
+        await source.gateway.revoke(source.name)
+
+
 async def test_publishing_counts_and_resolves_nothing(app_bus: AppBus) -> None:
     async with connect(app_bus.url, app_bus.ada) as ada:
         source = await add_source(app_bus, ada)

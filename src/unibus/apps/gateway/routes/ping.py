@@ -1,7 +1,11 @@
-"""Ping URLs, which follow https://healthchecks.io/docs/http_api/. They are under `/v1`, which no room can use."""
+"""Ping URLs, which follow https://healthchecks.io/docs/http_api/. They are under `/v1`, which no room can use.
+
+They also take the `status` and `msg` parameters of Uptime Kuma's push URLs.
+"""
 
 from aiohttp import web
 
+from unibus._util.text import join
 from unibus.apps._sources.tokens import PING_PATH, Token
 from unibus.apps.gateway.access import PING_SECRET, AccessControl
 from unibus.apps.gateway.formats.payload import parse_object
@@ -31,13 +35,12 @@ class PingRoutes:
         body = await self._access.read_body(request, token, MAX_BODY_BYTES)
         await self._access.authorize(request, token, "write", [token.first_room_id()])
         report = request.match_info.get("report", "0")
-        if report == "fail":
-            await self._checks.report_failure(token.name, None, _read_output(body))
-        elif report in {"start", "log"}:
-            pass
-        elif int(report) != 0:
-            await self._checks.report_failure(token.name, report, _read_output(body))
-        elif not _is_resolved_group(request, body):
+        exit_status = None if report.isalpha() or int(report) == 0 else report
+        is_down = any(status != "up" for status in request.query.getall("status", []))
+        if report == "fail" or exit_status or is_down:
+            output = join((*request.query.getall("msg", []), _read_output(body)))
+            await self._checks.report_failure(token.name, exit_status, output)
+        elif report not in {"start", "log"} and not _is_resolved_group(request, body):
             await self._checks.report_success(token.name)
         return web.Response(text="OK", headers=_HEADERS)
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import secrets
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -10,14 +11,16 @@ from pathlib import Path
 import pytest
 from yarl import URL
 
+from tests.support.broker.harness import eventually
 from tests.support.gateway import AppBus, serve_gateway
 from unibus import AlertState, Client, Message, Profile, Room, connect
 from unibus._util.profile_files import ProfileFile
 from unibus.apps._sources import checks
 from unibus.apps._sources.diagnosis import diagnose_gateways
 from unibus.apps._sources.management import LocalGateway
+from unibus.apps._sources.status import Activity
 from unibus.apps._sources.tokens import Token
-from unibus.apps.gateway import health
+from unibus.apps.gateway import health, heartbeats
 from unibus.client._config.identity_file import save_identity
 from unibus.errors import InvalidInputError, UnavailableError
 
@@ -191,3 +194,72 @@ async def test_a_dead_gateway_is_overdue_in_its_own_room_only(
         finally:
             await room.archive()
         assert await diagnose_gateways(profile) == []
+
+
+async def retire_as_newer_gateway(source: Source, *, pinged_hours_ago: int, has_failed: bool = False) -> None:
+    """Leave the room and the files as docs/reference/compatibility.md asks of a later release."""
+    gateway = source.gateway
+    heartbeat = gateway.tokens.get(source.name).heartbeat
+    assert heartbeat is not None
+    await gateway.clear_period(source.name)
+    gateway.tokens.set_heartbeat(source.name, heartbeat.model_copy(update={"retired": True, "set_at": 0}))
+    now = time.time()
+    activity = Activity(ping_at=now - pinged_hours_ago * HOUR, failed_at=now if has_failed else 0)
+    with gateway.status.edit() as status:
+        status.activity[source.name] = activity
+    assert await source.open_alerts(after_hours=1000) == []
+
+
+async def wait_until_armed(*sources: Source) -> None:
+    def is_armed(source: Source) -> bool:
+        heartbeat = source.gateway.tokens.get(source.name).heartbeat
+        return heartbeat is not None and not heartbeat.retired
+
+    await eventually(lambda: all(map(is_armed, sources)))
+
+
+async def test_checks_that_a_newer_gateway_retired_are_armed_again(app_bus: AppBus) -> None:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        sources = [await add_source(app_bus, ada, period=10 * HOUR) for _ in range(4)]
+        healthy, overdue, failed, too_rare = sources
+        await retire_as_newer_gateway(healthy, pinged_hours_ago=6)
+        await retire_as_newer_gateway(overdue, pinged_hours_ago=11)
+        await retire_as_newer_gateway(failed, pinged_hours_ago=1, has_failed=True)
+        await retire_as_newer_gateway(too_rare, pinged_hours_ago=1)
+        await too_rare.room.set_retention(max_age=5 * HOUR, max_bytes=None)
+
+        async with serve_gateway(app_bus, healthy.secret) as http:
+            await wait_until_armed(*sources)
+            assert await healthy.open_alerts(after_hours=3) == []
+            assert len(await healthy.open_alerts(after_hours=5)) == 1
+            for source, problem in ((overdue, "is overdue"), (failed, "failed"), (too_rare, "is not watched")):
+                (alert,) = await source.open_alerts()
+                assert alert.message.headers["title"].endswith(problem)
+                assert alert.message.headers["priority"] == "5"
+
+            for source in (healthy, overdue, failed):
+                await http.get(source.ping_path)
+                assert await source.open_alerts(after_hours=9) == []
+        for source in sources:
+            await source.gateway.revoke(source.name)
+
+
+async def test_arming_is_retried_and_delays_no_other_check(
+    app_bus: AppBus, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(heartbeats, "REARM_RETRY_INTERVAL", 0.1)
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        locked_out = await add_source(app_bus, ada)
+        other = await add_source(app_bus, ada)
+        await retire_as_newer_gateway(locked_out, pinged_hours_ago=2)
+        await retire_as_newer_gateway(other, pinged_hours_ago=2)
+        await locked_out.room.remove("app")
+
+        async with serve_gateway(app_bus, other.secret):
+            await wait_until_armed(other)
+            assert f"token {locked_out.name!r}" in caplog.text
+            await locked_out.room.add("app")
+            await wait_until_armed(locked_out)
+        for source in (locked_out, other):
+            assert len(await source.open_alerts()) == 1
+            await source.gateway.revoke(source.name)

@@ -17,7 +17,7 @@ from unibus._util.files import read_text
 from unibus._util.profile_files import ProfileFile
 from unibus._util.server_layout import GATEWAY_NAME, SHADOWED_ROOMS, ServerLayout, ServerPorts
 from unibus.apps._json_file import hash_secret
-from unibus.apps._sources.checks import build_ping
+from unibus.apps._sources.checks import WAITING, build_ping
 from unibus.apps._sources.status import StatusFile
 from unibus.apps._sources.tokens import PING_PATH, Heartbeat, Token, new_ping_secret, open_tokens
 from unibus.deploy.services.installation import Installation, is_before_0_3
@@ -138,7 +138,7 @@ class LocalGateway:
         """
         self._check_service_accepts_periods()
         token = self.tokens.get(name)
-        await self._send(token, build_ping(token, period, "Waiting for its next ping."))
+        await self._send(token, build_ping(token, period, WAITING))
         secret = new_ping_secret()
         ping_hash = token.heartbeat.ping_hash if token.heartbeat else hash_secret(secret)
         self.tokens.set_heartbeat(name, Heartbeat(period=period, ping_hash=ping_hash, set_at=time.time()))

@@ -30,11 +30,13 @@ class Heartbeat(BaseModel, frozen=True, extra="allow"):
         period: The seconds after each ping within which the next one is due.
         ping_hash: The hash of the secret in its ping URL.
         set_at: When the period was last set, in Unix seconds.
+        retired: Whether a newer gateway watched the deadline itself, so that the room's readers expect no ping.
     """
 
     period: int
     ping_hash: str
     set_at: float
+    retired: bool = False
 
 
 class Token(BaseModel, frozen=True, extra="allow"):
@@ -161,6 +163,15 @@ class TokenStore:
         with self._file.edit() as content:
             digest = content.find_hash(name)
             content.tokens[digest] = content.tokens[digest].model_copy(update={"heartbeat": heartbeat})
+
+    def clear_retired(self, name: str) -> None:
+        """Record that the room's readers expect a token's pings again."""
+        with self._file.edit() as content:
+            digest = content.find_hash(name)
+            token = content.tokens[digest]
+            if token.heartbeat:
+                heartbeat = token.heartbeat.model_copy(update={"retired": False})
+                content.tokens[digest] = token.model_copy(update={"heartbeat": heartbeat})
 
     def revoke(self, name: str) -> Token:
         """Delete a token and return it. `LocalGateway.revoke` also retires its check."""

@@ -16,6 +16,7 @@ from unibus.errors import UnibusError
 
 SKIP_FRACTION = 0.02  # a ping is not stored if it would move the deadline by less of the period than this
 ROOM_SEARCH_INTERVAL = 30.0  # seconds, while the gateway has no room for its own pings
+REARM_RETRY_INTERVAL = 30.0  # seconds
 _log = logging.getLogger(__name__)
 
 
@@ -56,6 +57,39 @@ class TokenChecks:
             await self._bus.call(self._ping_unless_failed(token.name))
         except UnibusError as error:  # the request must succeed, or its sender would repeat the message
             _log.warning("the message of token %r did not count as a ping: %s", token.name, error.message)
+
+    async def rearm_retired(self) -> None:
+        """Arm the checks that a newer gateway retired before a rollback. Retry until every room has its checks."""
+        armed: set[str] = set()  # if the token file cannot be written, a retry must not page again
+        logged: list[str] = []
+        while problems := await self._try_rearm(armed):
+            if problems != logged:
+                _log.warning("cannot arm the checks that a newer gateway retired: %s", "; ".join(problems))
+                logged = problems
+            await asyncio.sleep(REARM_RETRY_INTERVAL)
+
+    async def _try_rearm(self, armed: set[str]) -> list[str]:
+        """Arm each retired check that is not in `armed`, add its name there, and return what went wrong."""
+        try:
+            names = [token.name for token in self._tokens.list() if token.heartbeat and token.heartbeat.retired]
+        except UnibusError as error:
+            return [error.message]
+        problems = []
+        for name in names:
+            try:
+                if name not in armed:
+                    await self._rearm(name)
+                    armed.add(name)
+                self._tokens.clear_retired(name)
+            except UnibusError as error:
+                problems.append(f"token {name!r}: {error.message}")
+        return problems
+
+    async def _rearm(self, name: str) -> None:
+        async with self._take_turn(name) as token:
+            room = await self._bus.room(token.first_room_id())
+            for alert in checks.build_rearming(token, self._activity.get(token), room.retention.max_age, time.time()):
+                await self._send(token, alert)
 
     @asynccontextmanager
     async def _take_turn(self, name: str) -> AsyncIterator[Token]:

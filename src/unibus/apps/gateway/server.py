@@ -124,8 +124,9 @@ def create_app(options: GatewayOptions) -> web.Application:
             checks = asyncio.create_task(health.run(), name="health checks")
             watchdog = asyncio.create_task(feed_watchdog(checks), name="watchdog")
             saving = asyncio.create_task(activity.run(), name="save activity")
+            rearming = asyncio.create_task(token_checks.rearm_retired(), name="arm retired checks")
             yield
-            await cancel_tasks(watchdog, checks, saving)
+            await cancel_tasks(watchdog, checks, saving, rearming)
             await activity.save()
 
     app = web.Application(middlewares=[_format_errors])

@@ -1,4 +1,6 @@
-"""Authenticates requests, and limits what each token may cost.
+"""Authenticates requests, and limits what each secret may cost.
+
+A token and its ping URL have separate limits, because the URL is less secret and must not block the token's alerts.
 
 Tokens are required on loopback too, because other local users and web pages can reach it. Failed logins never block a
 valid token: tokens cannot be guessed, and behind a proxy everyone shares an address.
@@ -18,6 +20,7 @@ from aiohttp.typedefs import Handler
 
 from unibus._errors import RequestTimeoutError
 from unibus._util.rate_limit import TokenBuckets, address_key
+from unibus.apps._json_file import hash_secret
 from unibus.apps._sources.tokens import Access, Token, TokenStore
 from unibus.apps._web import mark_authenticated
 from unibus.apps.gateway.bus import Bus
@@ -26,17 +29,20 @@ BURST_SECONDS = 10
 BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request
 READ_RATE, READ_BURST = 1, 100  # rooms per second; all tokens share the gateway's allowance on the server
 FAILURE_RATE, FAILURE_BURST = 0.2, 30  # per second and address
-MAX_LOAD = 256  # per token, in requests in flight
+MAX_LOAD = 256  # per secret, in requests in flight
 STREAM_LOAD, FILE_LOAD = 4, 48  # per room that is read, and per file that is transferred
 WAIT_LOAD = 8  # per request that waits for a decision
 BODY_TIMEOUT = 30.0  # seconds without data
+MIN_BODY_RATE = 2048  # bytes per second: text or JSON must end within BODY_TIMEOUT, plus its size at this rate
+MAX_TURN_SECONDS = 0.01  # for which one secret may go on starting work before other requests get the event loop
 PING_SECRET = "ping_secret"  # noqa: S105 - the name of a part of the path
 _MAX_BUCKETS = 10_000
+_LIMIT_KEY = web.RequestKey("limit_key", str)  # the hash of the request's secret
 TokenHandler = Callable[[web.Request, Token], Awaitable[web.StreamResponse]]
 
 
 class AccessControl:
-    """Checks tokens, each of which may make `rate` requests per second."""
+    """Checks tokens and ping URLs, each of which may make `rate` requests per second."""
 
     def __init__(self, tokens: TokenStore, rate: float, bus: Bus) -> None:
         self._tokens, self._bus = tokens, bus
@@ -44,18 +50,21 @@ class AccessControl:
         self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
         self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)
         self._load: Counter[tuple[str, bool]] = Counter()
+        self._turns: dict[str, float] = {}  # when each secret began to work in this iteration of the event loop
 
     def protect(self, handler: TokenHandler) -> Handler:
         """Wrap a handler so that it runs only for a valid token within its limits, before the body is read."""
 
         async def protected(request: web.Request) -> web.StreamResponse:
             token = self.authenticate(request)
-            if delay := self._requests.acquire_or_delay(token.name, time.monotonic()):
+            request[_LIMIT_KEY] = hash_secret(read_secret(request))
+            if delay := self._requests.acquire_or_delay(request[_LIMIT_KEY], time.monotonic()):
                 raise _too_many(f"token {token.name!r} exceeds the gateway's --rate", delay)
             if request.headers.get(hdrs.CONTENT_ENCODING, "identity") != "identity":
                 raise web.HTTPUnsupportedMediaType(text="Content-Encoding is not supported: send the body unencoded")
-            with self.reserve(token, 1):
+            with self.reserve(request, token, 1):
                 mark_authenticated(request)
+                await self._wait_for_turn(request)
                 return await handler(request, token)
 
         return protected
@@ -106,9 +115,9 @@ class AccessControl:
         return web.HTTPUnauthorized(text=reason, headers={hdrs.WWW_AUTHENTICATE: "Bearer"})
 
     @contextmanager
-    def reserve(self, token: Token, load: int, *, waiting: bool = False) -> Iterator[None]:
-        """Count `load` against the token's work in flight. Waits have their own limit, so they never block an alert."""
-        key = (token.name, waiting)
+    def reserve(self, request: web.Request, token: Token, load: int, *, waiting: bool = False) -> Iterator[None]:
+        """Count `load` against the secret's work in flight. Waits have their own limit, so they block no alert."""
+        key = (request[_LIMIT_KEY], waiting)
         work = "questions" if waiting else "requests, subscriptions or transfers"
         if self._load[key] + load > MAX_LOAD:
             raise _too_many(f"token {token.name!r} has too many {work} in flight", 1)
@@ -118,42 +127,56 @@ class AccessControl:
         finally:
             self._load[key] -= load
 
-    def charge_reads(self, token: Token, rooms: int) -> None:
+    def charge_reads(self, request: web.Request, token: Token, rooms: int) -> None:
         """Count the rooms that a request starts to read."""
-        if delay := self._reads.acquire_or_delay(token.name, time.monotonic(), rooms):
+        if delay := self._reads.acquire_or_delay(request[_LIMIT_KEY], time.monotonic(), rooms):
             raise _too_many(f"token {token.name!r} polls too often: keep a subscription open instead", delay)
 
-    async def read_body(self, request: web.Request, token: Token, limit: int) -> bytes:
-        """Read until the body ends or exceeds `limit` bytes, no faster than the token's rate allows."""
+    async def read_body(self, request: web.Request, limit: int) -> bytes:
+        """Read until the body ends or exceeds `limit` bytes, no faster than the secret's rate allows."""
         body = bytearray()
-        while len(body) <= limit and (chunk := await read_chunk(request)):
+        deadline = time.monotonic() + BODY_TIMEOUT
+        while len(body) <= limit and (chunk := await read_chunk(request, deadline)):
+            deadline += len(chunk) / MIN_BODY_RATE
             cost = (len(body) + len(chunk)) // BYTES_PER_REQUEST - len(body) // BYTES_PER_REQUEST
             body += chunk
-            while cost and (delay := self._requests.acquire_or_delay(token.name, time.monotonic(), cost)):  # noqa: ASYNC110 - tokens return with time, so there is no event to wait for
+            while cost and (delay := self._requests.acquire_or_delay(request[_LIMIT_KEY], time.monotonic(), cost)):
+                deadline += delay
                 await asyncio.sleep(delay)
+        await self._wait_for_turn(request)
         return bytes(body)
 
+    async def _wait_for_turn(self, request: web.Request) -> None:
+        """Call this before parsing, so that a burst of expensive requests cannot occupy the event loop."""
+        key = request[_LIMIT_KEY]
+        while key in self._turns and time.monotonic() - self._turns[key] > MAX_TURN_SECONDS:  # noqa: ASYNC110 - each turn ends with the loop's iteration
+            await asyncio.sleep(0)
+        if key not in self._turns:
+            self._turns[key] = time.monotonic()
+            asyncio.get_running_loop().call_soon(self._turns.pop, key)
 
-async def read_chunk(request: web.Request) -> bytes:
-    """Return the next part of the body, or nothing at its end."""
+
+async def read_chunk(request: web.Request, deadline: float = math.inf) -> bytes:
+    """Return the next part of the body, or nothing at its end. `deadline` is a time of `time.monotonic`."""
     if request.content.is_eof():
         return request.content.read_nowait()
     try:
-        async with asyncio.timeout(BODY_TIMEOUT):
+        async with asyncio.timeout(min(BODY_TIMEOUT, deadline - time.monotonic())):
             return await request.content.readany()
     except TimeoutError as error:
-        raise RequestTimeoutError(f"the body stalled for {BODY_TIMEOUT:g} s: send the request again") from error
+        raise RequestTimeoutError(f"the body is incomplete after at least {BODY_TIMEOUT:g} s: send it again") from error
 
 
 def find_token(tokens: TokenStore, request: web.Request) -> Token | None:
     """Return a request's token. A ping's secret works only in a ping URL, and nothing else works there."""
-    if PING_SECRET in request.match_info:
-        return tokens.find_by_ping(request.match_info[PING_SECRET])
-    return tokens.find(read_secret(request))
+    secret = read_secret(request)
+    return tokens.find_by_ping(secret) if PING_SECRET in request.match_info else tokens.find(secret)
 
 
 def read_secret(request: web.Request) -> str:
-    """Return the token from any of the places in which ntfy and Gotify clients send it."""
+    """Return a ping URL's secret, or the token from any of the places in which ntfy and Gotify clients send it."""
+    if PING_SECRET in request.match_info:
+        return request.match_info[PING_SECRET]
     authorization = request.headers.get(hdrs.AUTHORIZATION, "")
     with suppress(ValueError):
         if not authorization and (encoded := request.query.get("auth") or request.query.get("authorization")):

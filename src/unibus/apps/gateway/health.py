@@ -11,7 +11,7 @@ from aiohttp import web
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.text import sanitize
 from unibus.apps._sources.tokens import PING_PREFIX, TOKEN_PREFIX, TokenStore
-from unibus.apps.gateway.access import PING_SECRET, find_token, read_secret
+from unibus.apps.gateway.access import find_token, read_secret
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.heartbeats import OwnCheck
 from unibus.errors import NotFoundError, UnavailableError, UnibusError, UnknownUserError
@@ -45,7 +45,7 @@ class HealthMonitor:
         """Count and log an error response."""
         if status == 404 and request.method in {"GET", "HEAD"}:
             return  # clients probe for features, and no alert is lost
-        secret = request.match_info.get(PING_SECRET) or read_secret(request)
+        secret = read_secret(request)
         token = None
         with suppress(UnibusError):  # the health check reports a damaged token file
             token = find_token(self._tokens, request)

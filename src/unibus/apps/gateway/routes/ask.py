@@ -61,10 +61,10 @@ class AskRoutes:
     async def _ask(self, request: web.Request, token: Token) -> web.Response:
         room = await self._bus.room(token.authorize("write", request.match_info["topic"]))
         times = _Times.model_validate(dict(request.query))
-        self._access.charge_reads(token, 1)
+        self._access.charge_reads(request, token, 1)
         cancel_on_shutdown(request)
-        with self._access.reserve(token, WAIT_LOAD, waiting=True):
-            asked = await self._read(request, token)
+        with self._access.reserve(request, token, WAIT_LOAD, waiting=True):
+            asked = await self._read(request)
             await self._access.authorize(request, token, "write", [room.id])  # the body may have been held back
             question_id = request.match_info.get("id") or await self._send(request, token, room, asked, times.timeout)
             check_access = await self._access.authorize(request, token, "write", [room.id])
@@ -81,12 +81,12 @@ class AskRoutes:
             await self._access.authorize(request, token, "write", [room.id])
         return _respond(request, question_id, decision)
 
-    async def _read(self, request: web.Request, token: Token) -> _Asked:
+    async def _read(self, request: web.Request) -> _Asked:
         """Read the whole question, or raise. The caller must not act on anything that the approver was not shown."""
         options = parse_options([*request.headers.items(), *request.query.items()])
         if unseen := sorted(options.keys() & {"title", "message"}):
             raise InvalidInputError(f"a question has no {unseen[0]} parameter, so nobody would see it: use the body")
-        body = await self._access.read_body(request, token, MAX_TEXT_BYTES)
+        body = await self._access.read_body(request, MAX_TEXT_BYTES)
         if len(body) > MAX_TEXT_BYTES:
             raise TooLargeError(f"the question has over {MAX_TEXT_BYTES} bytes, too many to show: shorten it")
         try:

@@ -32,7 +32,7 @@ class PingRoutes:
         return [route(path, handler) for path in paths for route in (web.get, web.post, web.put)]
 
     async def _ping(self, request: web.Request, token: Token) -> web.Response:
-        body = await self._access.read_body(request, token, MAX_BODY_BYTES)
+        body = await self._access.read_body(request, MAX_BODY_BYTES)
         await self._access.authorize(request, token, "write", [token.first_room_id()])
         report = request.match_info.get("report", "0")
         exit_status = None if report.isalpha() or int(report) == 0 else report

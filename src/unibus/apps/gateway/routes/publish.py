@@ -77,10 +77,10 @@ class PublishRoutes:
         options = read_options(request)
         if options.get("template", "").lower() not in {"", "0", "no", "false"}:
             return await self._publish_template(request, token, topic, options)
-        head = await self._access.read_body(request, token, MAX_TEXT_BYTES)
+        head = await self._access.read_body(request, MAX_TEXT_BYTES)
         is_file = head and options.get("filename") and not options.get("attach")
         if not is_file and head.lstrip().startswith(b"{") and b'"topic"' in head:
-            head += await self._access.read_body(request, token, MAX_JSON_BYTES)
+            head += await self._access.read_body(request, MAX_JSON_BYTES)
             if (fields := ntfy.find_json_message(head, {topic, room_id})) is not None:
                 options = ntfy.merge_options((*options.items(), *fields))
                 return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
@@ -98,7 +98,7 @@ class PublishRoutes:
         name = name.replace("/", "_").replace("\\", "_")  # scripts send a path
         await self._access.authorize(request, token, "write", [room_id])
         try:
-            with self._access.reserve(token, FILE_LOAD), open_buffer() as file:
+            with self._access.reserve(request, token, FILE_LOAD), open_buffer() as file:
                 digest, chunk = hashlib.sha256(), head
                 while chunk:
                     if max(file.tell() + len(chunk), request.content_length or 0) > self._max_upload_bytes:
@@ -121,7 +121,7 @@ class PublishRoutes:
             raise InvalidInputError(f"unknown template {template!r:.40}: use {', '.join(_TEMPLATES)} or yes")
         if template in {"alertmanager", "grafana"}:
             return await self._publish_group(request, token, topic)
-        body = await self._read_json(request, token)
+        body = await self._read_json(request)
         fields = payload.parse_object(body)
         if template == "github":
             alert = summarize_github(fields, request.headers.get("X-GitHub-Event", ""))
@@ -134,7 +134,7 @@ class PublishRoutes:
         return await self._respond(request, token, topic, ntfy.apply_options(options, alert), upload)
 
     async def _publish_group(self, request: web.Request, token: Token, topic: str) -> web.Response:
-        body = await self._read_json(request, token, MAX_GROUP_BYTES)
+        body = await self._read_json(request, MAX_GROUP_BYTES)
         try:
             alert = from_alerts(payload.parse_object(body))
         except TooLargeError:
@@ -149,14 +149,14 @@ class PublishRoutes:
         return await self._respond(request, token, request.match_info["topic"], alert, kind=event)
 
     async def _publish_json(self, request: web.Request, token: Token) -> web.Response:
-        topic, fields = ntfy.parse_json_message(await self._read_json(request, token))
+        topic, fields = ntfy.parse_json_message(await self._read_json(request))
         options = ntfy.merge_options((*read_options(request).items(), *fields.items()))
         return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
 
     async def _publish_slack(self, request: web.Request, token: Token) -> web.Response:
         topic = request.match_info["topic"]
         token.authorize("write", topic)
-        alert = from_slack(payload.parse_object(await self._read_json(request, token)))
+        alert = from_slack(payload.parse_object(await self._read_json(request)))
         await self._send(request, token, topic, ntfy.apply_options(read_options(request), alert))
         return web.Response(text="ok")  # Slack clients check for this body
 
@@ -174,7 +174,7 @@ class PublishRoutes:
         if request.content_type == "multipart/form-data":
             fields = await _read_multipart(request)
         else:
-            body = await self._read_json(request, token)
+            body = await self._read_json(request)
             fields = payload.parse_object(body) if body.lstrip().startswith(b"{") else payload.parse_form(body)
         query = {name: value for name, value in request.query.items() if name in GotifyMessage.model_fields}
         message = payload.validate_parts(GotifyMessage, {**query, **fields})
@@ -184,9 +184,9 @@ class PublishRoutes:
         content = {"message": message.message, "title": message.title or token.name, "priority": message.priority or 0}
         return web.json_response(stored | content)
 
-    async def _read_json(self, request: web.Request, token: Token, limit: int = MAX_JSON_BYTES) -> bytes:
+    async def _read_json(self, request: web.Request, limit: int = MAX_JSON_BYTES) -> bytes:
         if (request.content_length or 0) <= limit:
-            body = await self._access.read_body(request, token, limit)
+            body = await self._access.read_body(request, limit)
             if len(body) <= limit:
                 return body
         raise TooLargeError(f"the body exceeds the size limit of {limit} bytes: split it, or send it as a file")

@@ -115,8 +115,8 @@ class SubscribeRoutes:
         since = events.parse_since(
             request.headers.get(hdrs.LAST_EVENT_ID) or options.get("since") or ("none" if follow else "all")
         )
-        self._access.charge_reads(token, len(topics))
-        with self._access.reserve(token, STREAM_LOAD * len(topics)):
+        self._access.charge_reads(request, token, len(topics))
+        with self._access.reserve(request, token, STREAM_LOAD * len(topics)):
             check_access = await self._access.authorize(request, token, "read", topics)
             rooms = [await self._bus.room(room_id) for room_id in topics]
             feed = await self._bus.call(open_feed(rooms, since))
@@ -194,7 +194,7 @@ class SubscribeRoutes:
 
     async def _download(self, request: web.Request, token: Token) -> web.StreamResponse:
         room = await self._bus.room(token.authorize("read", request.match_info["topic"]))
-        self._access.charge_reads(token, 1)
+        self._access.charge_reads(request, token, 1)
         check_access = await self._access.authorize(request, token, "read", [room.id])
         name = request.match_info["name"]
         if position := events.parse_id(name):
@@ -214,7 +214,7 @@ class SubscribeRoutes:
         if request.method == hdrs.METH_HEAD:
             return response
         try:
-            with self._access.reserve(token, FILE_LOAD), open_buffer() as file:
+            with self._access.reserve(request, token, FILE_LOAD), open_buffer() as file:
                 await room.get_blob(blob, file)
                 file.seek(0)
                 await response.prepare(request)

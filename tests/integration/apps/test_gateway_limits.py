@@ -1,0 +1,102 @@
+"""One secret cannot hold up the requests of another, and a sender is told to retry when the bus is full."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+
+import aiohttp
+import pytest
+
+from tests.integration.apps.test_gateway_heartbeats import add_source
+from tests.support.gateway import AppBus, serve_gateway
+from unibus import Alert, connect
+from unibus.apps._sources.tokens import Token
+from unibus.apps.gateway import access
+from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.routes import publish
+
+Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@asynccontextmanager
+async def start_request(http: aiohttp.ClientSession, target: str, length: int) -> AsyncIterator[Connection]:
+    """Send the head of a request, and yield its connection once the gateway asks for the body."""
+    async with http.options("/") as response:
+        url = response.url
+    reader, writer = await asyncio.open_connection(url.host, url.port)
+    with closing(writer):
+        head = f"POST {target} HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {length}\r\n\r\n"
+        writer.write(head.encode())
+        assert b" 100 " in await reader.readuntil(b"\r\n\r\n")
+        yield reader, writer
+
+
+async def test_slow_bodies_block_only_their_own_secret(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(access, "MAX_LOAD", 1)
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        source = await add_source(app_bus, ada)
+        room_path = f"/{source.name}"
+        async with serve_gateway(app_bus, source.secret) as http:
+            async with start_request(http, source.ping_path, 10):
+                assert (await http.get(source.ping_path)).status == 429
+                assert (await http.post(room_path, data="alert")).status == 200
+
+            async with start_request(http, f"{room_path}?token={source.secret}", 10):
+                assert (await http.post(room_path, data="alert")).status == 429
+                await source.gateway.revoke(source.name)
+                replacement = source.gateway.tokens.add(Token(name=source.name, write={source.name: source.room.id}))
+                headers = {"Authorization": f"Bearer {replacement}"}
+                assert (await http.post(room_path, data="alert", headers=headers)).status == 200
+        await source.gateway.revoke(source.name)
+
+
+@pytest.mark.parametrize(("chunk_size", "status"), [(1, b"408"), (access.MIN_BODY_RATE, b"200")])
+async def test_only_a_trickling_body_times_out(
+    app_bus: AppBus, monkeypatch: pytest.MonkeyPatch, chunk_size: int, status: bytes
+) -> None:
+    monkeypatch.setattr(access, "BODY_TIMEOUT", 2)
+    chunk_count = 30
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        source = await add_source(app_bus, ada)
+        async with (
+            serve_gateway(app_bus, source.secret) as http,
+            start_request(http, source.ping_path, chunk_count * chunk_size) as (reader, writer),
+        ):
+            status_line = asyncio.create_task(reader.readline())
+            for _ in range(chunk_count):
+                writer.write(b"x" * chunk_size)
+                await asyncio.wait([status_line], timeout=0.1)
+            assert (await status_line).split()[1] == status
+        await source.gateway.revoke(source.name)
+
+
+async def test_an_alert_overtakes_a_burst_of_expensive_requests(
+    app_bus: AppBus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    parsed = []
+
+    def parse_slowly(payload: dict[str, object]) -> Alert:
+        time.sleep(0.02)
+        parsed.append(payload["text"])
+        return from_slack(payload)
+
+    monkeypatch.setattr(publish, "from_slack", parse_slowly)
+    async with connect(app_bus.url, app_bus.ada) as ada, AsyncExitStack() as stack:
+        noisy = await add_source(app_bus, ada)
+        quiet = await add_source(app_bus, ada)
+        http = await stack.enter_async_context(serve_gateway(app_bus, quiet.secret))
+        requests = []
+        for source in [*[noisy] * 20, quiet]:
+            body = f'{{"text": "{source.name}"}}'.encode()
+            target = f"/{source.name}/slack?token={source.secret}"
+            reader, writer = await stack.enter_async_context(start_request(http, target, len(body)))
+            requests.append((reader, writer, body))
+
+        for _, writer, body in requests:
+            writer.write(body)
+        for reader, _, _ in requests:
+            assert b" 200 " in await reader.readline()
+        assert parsed.index(quiet.name) < 10
+        await noisy.gateway.revoke(noisy.name)
+        await quiet.gateway.revoke(quiet.name)

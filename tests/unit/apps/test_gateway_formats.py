@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from unibus import Alert
+from unibus.apps.gateway.events import describe_content
 from unibus.apps.gateway.formats.alerts import from_alerts, summarize_alerts
 from unibus.apps.gateway.formats.github import summarize_github
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
@@ -61,6 +62,21 @@ def test_repeated_options_lose_no_text_or_link() -> None:
     assert to_message(notification)[0] == "one\ntwo\nold\n\nA: https://a.example\nB: https://b.example"
     with pytest.raises(InvalidInputError, match="repeats a field"):
         parse_form(b"message=one&message=two")
+
+
+def test_too_many_action_terms_are_not_parsed() -> None:
+    alert = apply_options({"actions": "'a;" * 2000}, Alert("disk full"))
+    assert alert.text == "disk full\nignored action: over 100 terms"
+
+
+@pytest.mark.parametrize("title", ["=?Punycode?q?bcher-kva?=", "=?idna?q?xn--bcher-kva?="])
+def test_encodings_that_are_slow_to_decode_are_shown_as_sent(title: str) -> None:
+    assert parse_options([("title", title)]) == {"title": title}
+
+
+def test_an_overlong_host_name_is_not_encoded() -> None:
+    headers = {"click": "https://" + "bücher." * 100 + "example", "icon": "https://bücher.example/" + "ü" * 1000}
+    assert describe_content("text", headers, None).keys() == {"message", "icon"}
 
 
 def test_short_actions() -> None:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Literal
+from urllib.parse import urlsplit
 
 from yarl import URL
 
@@ -24,6 +25,7 @@ START = Position(0, 0)
 _NAMED_STARTS: dict[str, Since] = {"none": "none", "now": "none", "latest": "latest", "all": START}
 _DURATION_PART = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(ms|[smhd])[a-z]*+")
 _FOREIGN_ID = re.compile(r"[-_A-Za-z0-9]{10,12}")  # from an ntfy server that had this address before
+_MAX_AUTHORITY_CHARS = 260  # a host name (RFC 1035, section 2.3.4) and a port
 _SCOPED_ID = re.compile(r"[0-9a-f]{32}:")
 _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAX_TIME = 2**33
@@ -172,6 +174,8 @@ def encode_event(event: Event, max_bytes: int, files_url: Callable[[], URL]) -> 
 
 def _is_url(text: str) -> bool:
     try:
+        if len(urlsplit(text).netloc.rpartition("@")[2]) > _MAX_AUTHORITY_CHARS:
+            return False  # yarl would need seconds to encode a long host name outside ASCII
         URL(text)
     except (ValueError, IndexError):  # yarl raises the latter for some hosts with brackets
         return False

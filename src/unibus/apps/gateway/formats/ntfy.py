@@ -28,6 +28,7 @@ from unibus.model import alerts
 MAX_TITLE_LENGTH = 200
 MAX_ACTIONS = 3
 MAX_ACTIONS_LENGTH = 8192
+MAX_ACTION_TERMS = 100  # each term with an unclosed quote scans the rest of the text
 MAX_SEQUENCE_ID_LENGTH = 1000
 EVENT_HEADER = "ntfy-event"  # marks a request to clear or delete, for subscribers
 _OPTIONS = {
@@ -67,7 +68,9 @@ _UNSUPPORTED = {  # ignoring these would report a false success
 }
 _SEPARATORS = {"message": "\n", "tags": ",", "actions": ";", "priority": ",", "status": ","}
 _HTTP_PRIORITY = re.compile(r"u=\d(, *i)?|i")  # RFC 9218, added by browsers and proxies
-_ENCODED_WORDS = re.compile(r"=\?[^?\s]+\?[bBqQ]\?[^?]*\?=(?:\s+=\?[^?\s]+\?[bBqQ]\?[^?]*\?=)*")  # RFC 2047
+# RFC 2047. Python also takes Punycode and IDNA for character sets, and decodes them in quadratic time.
+_ENCODED_WORD = r"=\?(?![^?]*(?i:punycode|idna))[^?\s]+\?[bBqQ]\?[^?]*\?="
+_ENCODED_WORDS = re.compile(rf"{_ENCODED_WORD}(?:\s+{_ENCODED_WORD})*")
 _ACTION_TERM = re.compile(
     r"""\s*+(?:(?P<key>[-.\w]++)\s*+=\s*+)?"""
     r"""(?:(?P<quote>["'])(?P<quoted>(?:\\.|[^\\])*?)(?P=quote)\s*+|(?P<bare>[^,;]*))(?P<end>[,;]|\Z)""",
@@ -259,9 +262,11 @@ def _parse_short_actions(text: str) -> list[dict[str, Any]]:
     """Parse `view, Open, https://example.com, clear=true; http, ...`."""
     actions: list[dict[str, Any]] = []
     index = 0  # of the term within its action
-    for term in _ACTION_TERM.finditer(text):
+    for count, term in enumerate(_ACTION_TERM.finditer(text)):
         if not term[0]:
             break
+        if count == MAX_ACTION_TERMS:
+            raise InvalidInputError(f"over {MAX_ACTION_TERMS} terms")
         if index == 0:
             actions.append({})
         action, quote = actions[-1], term["quote"]

@@ -1,15 +1,19 @@
 """One secret cannot hold up the requests of another, and a sender is told to retry when the bus is full."""
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
+from pathlib import Path
 
 import aiohttp
 import pytest
 
 from tests.integration.apps.test_gateway_heartbeats import add_source
-from tests.support.gateway import AppBus, serve_gateway
+from tests.support.bus import run_bus
+from tests.support.clients import TIMEOUT
+from tests.support.gateway import AppBus, populate, serve_gateway
 from unibus import Alert, connect
 from unibus.apps._sources.tokens import Token
 from unibus.apps.gateway import access
@@ -100,3 +104,34 @@ async def test_an_alert_overtakes_a_burst_of_expensive_requests(
         assert parsed.index(quiet.name) < 10
         await noisy.gateway.revoke(noisy.name)
         await quiet.gateway.revoke(quiet.name)
+
+
+@pytest.mark.system
+async def test_a_full_quota_asks_senders_to_retry(tmp_path: Path) -> None:
+    flags = "--nats-max-store=64M", "--blob-quota-per-user=1M"
+    async with run_bus(tmp_path / "data", *flags, process=True) as node:
+        bus = await populate(node.url, node.data_dir, tmp_path)
+        async with connect(bus.url, bus.ada) as ada:
+            source = await add_source(bus, ada)
+            room_path = f"/{source.name}"
+            file = os.urandom(600_000)
+            async with source.gateway.connect() as client, serve_gateway(bus, source.secret) as http:
+                room = await client.room(source.name)
+                for _ in range(69):  # half of the store
+                    await room.send(os.urandom(500_000))
+                while (response := await http.post(room_path, data="alert")).status == 200:  # noqa: ASYNC110 - the node polls its quotas
+                    await asyncio.sleep(0.1)
+                assert response.status == 503
+                assert "message quota exceeded" in await response.text()
+                assert (await http.get(f"{source.ping_path}/fail")).status == 503
+                assert (await http.post(room_path, data=file)).status == 503
+
+                await source.room.set_retention(max_age=None, max_bytes=1 << 20)
+                async with asyncio.timeout(TIMEOUT):
+                    while (response := await http.post(room_path, data=file)).status == 503:  # noqa: ASYNC110 - as above
+                        await asyncio.sleep(0.1)
+                assert response.status == 200
+                assert len(await source.room.blobs()) == 1
+
+                response = await http.post(room_path, data=file)  # a second copy exceeds the quota for files
+                assert response.status == 503

@@ -23,7 +23,7 @@ from unibus import Attachment, Blob, Position, Receipt, Room
 from unibus._errors import UnreachableError
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.formats.payload import NEW_PART, hash_values
-from unibus.errors import ConstraintError
+from unibus.errors import ConstraintError, QuotaExceededError
 from unibus.model.paging import Part
 
 RETRY_WINDOW = 600  # seconds after a failed request in which an identical one counts as its retry
@@ -99,6 +99,7 @@ class Publisher:
 
         Raises:
             UnreachableError: The caller should retry.
+            QuotaExceededError: The caller should retry too. A file that was already stored is not stored again.
             ConstraintError: The key was used for another message.
         """
         room = await self._bus.room(draft.room_id)
@@ -151,7 +152,7 @@ class Publisher:
                         parts=[new_part if part == NEW_PART else part for part in draft.parts],
                     )
                 )
-        except (UnreachableError, asyncio.CancelledError):  # the latter if the HTTP client disconnects
+        except (UnreachableError, QuotaExceededError, asyncio.CancelledError):  # the last if the sender disconnects
             attempt.failed_at = time.time()
             self._failed[_hash_draft(draft)] = attempt
             raise

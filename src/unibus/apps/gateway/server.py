@@ -37,7 +37,7 @@ from unibus.apps.gateway.routes.ping import PingRoutes
 from unibus.apps.gateway.routes.publish import PublishRoutes
 from unibus.apps.gateway.routes.request import PUBLIC_URL
 from unibus.apps.gateway.routes.subscribe import SubscribeRoutes
-from unibus.errors import RollbackError, UnavailableError, UnknownUserError
+from unibus.errors import QuotaExceededError, RollbackError, UnavailableError, UnknownUserError
 
 _NTFY_CODES = {401: 40101, 403: 40301, 404: 40401, 413: 41301, 429: 42901}  # others are the status and 00
 _ACTIVITY = web.AppKey("activity", ActivityLog)
@@ -152,7 +152,9 @@ async def _allow_any_origin(_request: web.Request, response: web.StreamResponse)
 
 @web.middleware
 async def _format_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
-    def respond(status: int, _code: str, message: str) -> web.Response:
+    def respond(status: int, code: str, message: str) -> web.Response:
+        if code == QuotaExceededError.code:
+            status = 503  # the quota is the gateway's, not the sender's, and senders do not retry a 413
         request.app[_HEALTH].record_refusal(request, status, message)
         if request.path.endswith("/message"):
             body = {"error": HTTPStatus(status).phrase, "errorCode": status, "errorDescription": message}

@@ -229,6 +229,9 @@ def _conversation(
 def _conversations() -> list[Json]:
     yes, no, accept = _reply(BOB, "Approve."), _reply(CYD, "deny"), _close("answered", 1)
     from_phone, relayed = _reply(BOB, "deny", device=PHONE), _close("answered", 1, source="ci")
+    just_in_time: Json = {"sent_at": DEADLINE - 1, "stored_at": DEADLINE - 1}
+    signed_late = just_in_time | {"sent_at": DEADLINE}
+    stored_late = just_in_time | {"stored_at": DEADLINE}
     return [
         _conversation("no reply", [], "open"),
         _conversation("the deadline", [], "expired", now=DEADLINE),
@@ -265,4 +268,9 @@ def _conversations() -> list[Json]:
         _conversation("that refusal is accepted", [yes, _reply(BOB, "deny"), _close("answered", 2)], "decided", 2),
         _conversation("a device's second refusal", [no, no, _close("answered", 2)], "withdrawn"),
         _conversation("a refusal after the closing", [yes, accept, no], "decided", 1),
+        _conversation("an answer with its own times, just in time", [yes | just_in_time], "answered", 1),
+        _conversation("an approval that was signed late", [yes | signed_late], "open"),
+        _conversation("an approval that was stored late", [yes | stored_late], "open"),
+        _conversation("a refusal is never late", [yes, no | stored_late], "answered", 2),
+        _conversation("an older asker accepted a late approval", [yes | stored_late, accept], "decided", 1),
     ]

@@ -20,7 +20,8 @@ testEach("questions", "replies", ({ choices, payload, value }) =>
   assert.equal(answerValue(choices, Buffer.from(payload)), value),
 );
 testEach("questions", "conversations", ({ messages, writers, revoked, deleted, now, status, answer }) => {
-  const [asking, ...later] = messages.map((message) => ({ ...message, ...read(message) }));
+  const times = { sent_at: SENT_AT, stored_at: SENT_AT };
+  const [asking, ...later] = messages.map((message) => ({ ...times, ...message, ...read(message) }));
   const logs = {
     mayWrite: (user) => writers.includes(user),
     isRevoked: (device) => revoked.includes(device),

@@ -168,6 +168,8 @@ def _explain_ignored_answer(state: "unibus.QuestionState", reply: unibus.Message
         return "you are not among those who may answer the question"
     if status in {"expired", "withdrawn"}:
         return f"the question is {status}"
+    if answer != reply and state._is_late(reply):  # noqa: SLF001 - not public
+        return "it came after the question's deadline"
     if answer is None:
         return f"the question needs one of these answers: {_list_choices(question) or 'any text'}"
     return None if answer == reply else f"{answer.handle} has already answered {shorten(answer.text, 80)!r}"

@@ -176,7 +176,7 @@ class Asker:
         self._loss: str | None = None  # why a frame that may have been an answer was not read
         self._has_approved = False  # whether this call has told the room of an approval
         self._near_misses: dict[str, Message] = {}  # not yet explained, by the key of the explanation
-        self._mistaken: set[str] = set()  # who has had a near miss; only the first is explained
+        self._mistaken: set[str] = set()  # the keys of all explanations, so that nobody gets the same one twice
 
     async def wait(self, receipt: Receipt, question: Question) -> Decision:
         """Wait for a question that was just sent, and withdraw it if that fails or is cancelled."""
@@ -248,6 +248,8 @@ class Asker:
         if message.reply_to == self._id:
             state._add_reply(message)
         if state._is_answer(message):
+            if state._is_late(message):
+                self._note_near_miss(f"{message.sender_id} late", message)
             return True
         if state._is_from_asker(message) and message.reply_to == self._id:
             self._near_misses.pop(message.idempotency_key or "", None)
@@ -258,10 +260,15 @@ class Asker:
                 self._harmless.add(frame.id)
         if state._closing is not None:
             return True
-        is_new = message.sender_id not in self._mistaken and _is_near_miss(state, message)
+        return _is_near_miss(state, message) and self._note_near_miss(message.sender_id, message)
+
+    def _note_near_miss(self, purpose: str, message: Message) -> bool:
+        """Queue an explanation if it is the first for this purpose, and return whether it is."""
+        key = self._key(purpose)
+        is_new = key not in self._mistaken
         if is_new:
-            self._mistaken.add(message.sender_id)
-            self._near_misses[self._key(message.sender_id)] = message
+            self._mistaken.add(key)
+            self._near_misses[key] = message
         return is_new
 
     def _note_loss(self, rejection: RejectedFrame) -> None:
@@ -350,7 +357,9 @@ class Asker:
         question = state.question
         handle_of = self._context.directory.handle_of
         for key, message in self._near_misses.items():
-            if message.sender_id in question.approvers:
+            if state._is_answer(message):
+                advice = "It came after the deadline. If that seems wrong, check the asker's clock and your own"
+            elif message.sender_id in question.approvers:
                 advice = f"Reply to the question itself with {list_alternatives(question.choices or ['your answer'])}"
             else:
                 advice = f"Only {list_alternatives([*map(handle_of, question.approvers)])} can answer this question"

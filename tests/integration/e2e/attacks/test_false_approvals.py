@@ -260,13 +260,31 @@ async def test_answer_that_is_late_only_by_the_askers_clock(ops: Ops, monkeypatc
     assert await ops.closings(question) == ["Expired without a decision."]
 
 
-async def test_answer_that_is_late_only_by_other_clocks(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
-    shift_asker_clock(monkeypatch, timedelta(minutes=-2))
-    question = await ops.send_question(timeout=60)
-    approval = await say(ops.bob, "approve", question)
-    decision = await ops.ada.wait_for_decision(question)
-    assert decision
-    assert approval.sent_at > decision.question.deadline
+@pytest.mark.parametrize("resumed", [False, True])
+async def test_answer_that_is_late_only_by_other_clocks(
+    ops: Ops, monkeypatch: pytest.MonkeyPatch, resumed: bool
+) -> None:
+    shift_asker_clock(monkeypatch, timedelta(seconds=-617))
+    if resumed:
+        question = await ops.send_question(timeout=600)
+        await ops.bob.send("approve", reply_to=question)
+        call = asyncio.create_task(ops.ada.wait_for_decision(question))
+    else:
+        call, question = await ops.ask(timeout=600)
+        await ops.bob.send("a typo, which gets an explanation of its own", reply_to=question)
+        await ops.bob.send("approve", reply_to=question)
+    await wait_for_text(ops.bob, "@bob That did not count as an answer. It came after the deadline")
+    monkeypatch.undo()
+    assert (await call).status == "expired"
+    assert await ops.closings(question) == ["Expired without a decision."]
+
+
+async def test_closing_does_not_make_a_late_approval_count(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    shift_asker_clock(monkeypatch, timedelta(seconds=-617))
+    question = await ops.send_question(timeout=600)
+    approval = await ops.bob.send("approve", reply_to=question)
+    await ops.ada.send(closing(approval.id), reply_to=question)
+    assert (await ops.ada.wait_for_decision(question)).status == "withdrawn"
 
 
 async def test_approval_expires_soon_after_the_deadline(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:

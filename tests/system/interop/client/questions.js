@@ -61,6 +61,7 @@ export function answerValue(choices, payload) {
 
 /**
  * Return `{status, answer}` for a message with a `question`, given the `later` messages of its room.
+ * Each has `sent_at` and `stored_at`, in Unix seconds.
  * `logs` has the predicates `mayWrite(user)`, `isRevoked(device)` and `isDeleted(id)`.
  */
 export function questionState(asking, later, logs, now) {
@@ -78,7 +79,8 @@ export function questionState(asking, later, logs, now) {
   }
   const counts = ({ sender, device }) => logs.mayWrite(sender) && !logs.isRevoked(device);
   const isAccepted = ({ id }) => closing.status === "answered" && id === closing.answer;
-  const valid = answers.filter(counts);
+  const isLate = (reply) => Math.max(reply.sent_at, reply.stored_at) >= deadline && !refuses(reply);
+  const valid = answers.filter((reply) => counts(reply) && !isLate(reply));
   const answer = (closing ? answers.find(isAccepted) : (valid.find(refuses) ?? valid[0]))?.id ?? null;
   if (logs.isDeleted(asking.id)) return { status: "withdrawn", answer };
   if (closing && answer) return { status: "decided", answer };

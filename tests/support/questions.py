@@ -22,7 +22,9 @@ from unibus.model.headers import TextWithMembers
 HANDLES = ("ada", "bob", "cyd", "eve")
 DEFAULTS: dict[str, Any] = {"approvers": ["bob", "cyd"], "timeout": TIMEOUT}
 DISGUISED = "git status\xa0# g\u0456thub.com" + " " * 900 + "; touch x"
-REVEALED = "git status⟨U+00A0⟩# g⟨U+0456⟩thub.com ⟨900 spaces⟩ ; touch x"
+REVEALED = "git status⟨U+00A0⟩# g\u0456thub.com ⟨900 spaces⟩ ; touch x"
+LOOKALIKE_CODE = "git clean -f . \u2212n\nls\necho \u2033done; rm notes\u2033\n\u0435\u0441\u04bb\u043e ok || rm notes"
+LOOKALIKE_WARNING = "The block has non-ASCII characters in lines 1, 3-4."
 
 
 @dataclass
@@ -70,9 +72,13 @@ class Ops:
         return [it.text for it in messages if it.reply_to == question_id and closing_of(it)]
 
 
-def raw_question(text: str, approver_id: str, choices: tuple[str, ...] = ("approve", "deny")) -> TextWithMembers:
+def raw_question(
+    text: str, approver_id: str, choices: tuple[str, ...] = ("approve", "deny"), block: str | None = None
+) -> TextWithMembers:
     """Return a question as a hostile or older asker sends it, with nothing spelled out."""
     member = {"choices": list(choices), "approvers": [approver_id], "deadline": int(time.time()) + 600}
+    if block:
+        member["block"] = block
     return TextWithMembers(text, question=member)
 
 

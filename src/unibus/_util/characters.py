@@ -1,15 +1,14 @@
-"""Spells out the characters that would hide text, reorder it, disguise it, or take long to lay out."""
+"""Spells out the characters that would hide text, reorder it, or take long to lay out."""
 
 import re
 import unicodedata
-from functools import cache
 from itertools import groupby
 
 MAX_COMBINING_MARKS = 8  # in a row; Tibetan and Hebrew need up to about six
 MAX_QUESTION_CHARS = 1700
-MAX_BLANK_COLUMNS = 16  # in a row, in a question: four levels of indentation
+MAX_BLANK_COLUMNS = 16  # in a row, in a question
 MAX_BLANK_LINES = 2  # likewise
-_MAX_PASSES = 4
+MAX_INDENT_COLUMNS = 64  # at the start of a line, where blanks cannot make it seem to have ended
 _TAB_COLUMNS = 4  # as on a card and in a terminal
 _FIRST_EMOJI_BLOCK = "\U0001f000"
 
@@ -51,22 +50,7 @@ _UNUSUAL_BLANK = rf"[^\S \t\r\n]|[{_DIRECTION_MARKS}\u2800\U00013441\U00013442\U
 _FALSE_CONTINUATION = r"(?<=\\)[ \t\r](?=[ \t\r]*\n)"  # the next line would seem to be part of this command
 _MISLEADING_BLANK = re.compile(rf"{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION})")
 _BLANK_LINES = re.compile(rf"\n(?:[ \t\r]*\n){{{MAX_BLANK_LINES + 1},}}")
-_BLANK_RUN = re.compile(r"[ \t]{2,}")
-# A combining mark after a space is hardly visible, and makes the `#` that follows it part of a word.
-_WITHOUT_BASE = re.compile(r"(?<![0-9A-Za-z\x80-\U0010ffff])[^\x00-\x7f\ufe0f]")
-# Wide quotes, and curly ones around a shell's operator, seem to make it harmless.
-_CURLY = "‘’‚“”„"
-_FALSE_SYNTAX = re.compile(
-    r"[\uff02\uff03\uff07\uff3c\uff40\ufe5f\ufe68]"
-    rf"|(?<![^\s=])[{_CURLY}](?=[^{_CURLY}\n]*(?:[;|&`]|\$\())"
-)
-_NOT_ASCII = re.compile(r"[^\x00-\x7f⟨⟩]")
-_TOKEN = re.compile(r"\S+")
-_ASCII_LETTER = re.compile(r"[A-Za-z]")
-_NON_ASCII_WORD = re.compile(r"[^\W\x00-\x7f]+")
-_LONE_SYMBOL = re.compile(r"(?<![^\W\x00-\x7f])[^\w\s\x00-\x7f](?![^\W\x00-\x7f])")
-_LAST_COMMON_LATIN = "\u017f"  # up to here are the letters and signs of European languages, such as Turkish ı
-_PROSE_PUNCTUATION = "‘’‚“”„‹›–—…−′″™№！（），：；？～"
+_BLANK_RUN = re.compile(r"(?P<line_start>^[+-]?)?(?P<run>[ \t]{2,})", re.MULTILINE)  # a diff's lines have a sign
 
 
 def reveal(text: str) -> str:
@@ -107,25 +91,31 @@ def _is_combining(char: str) -> bool:
 def reveal_question(text: str) -> str:
     """Reveal a question or a choice, which a person must read as a program would.
 
-    Beyond `reveal`, this spells out direction marks, unusual spaces and characters that pass for ASCII, and replaces
-    long runs of blanks by their number, such as ⟨40 spaces⟩. It is idempotent, so both the asker and readers apply it.
+    Beyond `reveal`, this spells out direction marks and unusual spaces, and replaces long runs of blanks by their
+    number, such as ⟨40 spaces⟩. It is idempotent, so both the asker and readers apply it. It takes linear time.
     """
-    for _ in range(_MAX_PASSES):  # a code changes the context of its neighbours
-        revealed = _reveal_question_once(text)
-        if revealed == text:
-            return text
-        text = revealed
-    # Only a crafted text gets here. It could need a pass for each of its characters.
-    return _reveal_question_once(_NOT_ASCII.sub(lambda match: _spell(match[0]), text))
-
-
-def _reveal_question_once(text: str) -> str:
     text = _MISLEADING_BLANK.sub(lambda match: _spell(match[0]) if match[1] else match[0], reveal(text))
     text = _BLANK_LINES.sub(_count_blank_lines, text)
-    text = _BLANK_RUN.sub(_count_blanks, text)
-    text = _WITHOUT_BASE.sub(lambda match: _spell(match[0]) if _is_combining(match[0]) else match[0], text)
-    text = _FALSE_SYNTAX.sub(lambda match: _spell(match[0]), text)
-    return _TOKEN.sub(lambda match: _spell_lookalikes(match[0]), text)
+    return _BLANK_RUN.sub(_count_blanks, text)
+
+
+def describe_non_ascii(lines: list[str]) -> str | None:
+    """Return a warning that names the lines of a revealed block that are not all ASCII, or None if there are none.
+
+    A code such as ⟨40 spaces⟩ counts too, because the command may really contain those brackets.
+    """
+    numbers = [number for number, line in enumerate(lines, 1) if not line.isascii()]
+    if not numbers:
+        return None
+    affected = set(numbers)
+    starts = [number for number in numbers if number - 1 not in affected]
+    ends = [number for number in numbers if number + 1 not in affected]
+    ranges = [str(start) if start == end else f"{start}-{end}" for start, end in zip(starts, ends, strict=True)]
+    noun = "line" if len(numbers) == 1 else "lines"
+    return (
+        f"The block has non-ASCII characters in {noun} {', '.join(ranges)}. "
+        "They can look like ordinary letters, quotes or dashes, but act differently."
+    )
 
 
 def _spell(text: str) -> str:
@@ -138,69 +128,13 @@ def _count_blank_lines(match: re.Match[str]) -> str:
 
 
 def _count_blanks(match: re.Match[str]) -> str:
-    run = match[0]
-    if len(run.replace("\t", " " * _TAB_COLUMNS)) <= MAX_BLANK_COLUMNS:
-        return run
+    run = match["run"]
+    line_start = match["line_start"]
+    limit = MAX_BLANK_COLUMNS if line_start is None else MAX_INDENT_COLUMNS
+    if len(run.replace("\t", " " * _TAB_COLUMNS)) <= limit:
+        return match[0]
     names = [name for char, name in ((" ", "spaces"), ("\t", "tabs")) if char in run]
-    return f" ⟨{len(run):,} {' and '.join(names)}⟩ "
-
-
-def _spell_lookalikes(token: str) -> str:
-    """Spell out what could pass for ASCII in a text without spaces, such as a URL or a Japanese sentence."""
-    if token.isascii():
-        return token
-    words = ("".join(chars) for _, chars in groupby(token, _is_in_cased_word))
-    token = "".join(map(_spell_mixed_word, words))
-    token = _LONE_SYMBOL.sub(_spell_if_like_ascii, token)
-    # Alone, a word such as the Russian "орех" is ordinary. Before ".com", it is not.
-    if _ASCII_LETTER.search(token):
-        token = _NON_ASCII_WORD.sub(_spell_if_like_ascii, token)
-    return token
-
-
-def _is_in_cased_word(char: str) -> bool:
-    """Scripts without case, such as Chinese and Thai, often touch a Latin word, so they count as its end."""
-    return _is_cased(char) or char.isdigit() or _is_combining(char)
-
-
-def _is_cased(char: str) -> bool:
-    return unicodedata.category(char) in {"Lu", "Ll", "Lt"}
-
-
-def _script(letter: str) -> str:
-    """Return a name such as CYRILLIC. Styled letters, such as FULLWIDTH and MATHEMATICAL ones, have their own."""
-    if letter <= _LAST_COMMON_LATIN:
-        return "LATIN"
-    return unicodedata.name(letter, "").partition(" ")[0]
-
-
-def _spell_mixed_word(word: str) -> str:
-    scripts = {char: _script(char) for char in word if _is_cased(char)}
-    if len(set(scripts.values())) < 2:
-        return word
-    return "".join(char if scripts.get(char, "LATIN") == "LATIN" else _spell(char) for char in word)
-
-
-def _spell_if_like_ascii(match: re.Match[str]) -> str:
-    return _spell(match[0]) if all(map(_is_like_ascii, match[0])) else match[0]
-
-
-def _is_like_ascii(char: str) -> bool:
-    if char <= _LAST_COMMON_LATIN or char in _PROSE_PUNCTUATION:
-        return False
-    return unicodedata.normalize("NFKC", char).isascii() or char in _ascii_confusables()
-
-
-@cache
-def _ascii_confusables() -> set[str]:
-    from confusable_homoglyphs.confusables import confusables_data  # loading takes 100 ms
-
-    # The library puts marks around right-to-left text.
-    return {
-        text.strip("\u200e")
-        for text, glyphs in confusables_data.items()
-        if any(glyph["c"].isascii() for glyph in glyphs)
-    }
+    return f"{line_start or ''} ⟨{len(run):,} {' and '.join(names)}⟩ "
 
 
 def trim(text: str) -> str:

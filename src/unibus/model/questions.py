@@ -174,7 +174,10 @@ class Question:
         return reveal_question(heading), reveal_question(content).split("\n") if lines else []
 
     def reveal_text(self) -> str:
-        """Return `text` as a person should see it, with invisible and misleading characters spelled out."""
+        """Return `text` as a person should see it, with invisible characters and misleading blanks spelled out.
+
+        Characters that only look like ASCII stay as they are. If you show a block, point out all that are not ASCII.
+        """
         heading, lines = self._reveal_parts()
         return _join_block(heading, "\n".join(lines)) if lines else heading
 

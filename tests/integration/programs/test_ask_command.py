@@ -12,7 +12,8 @@ import pytest
 
 import unibus.sync
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
-from tests.support.questions import DISGUISED, REVEALED, raw_question
+from tests.support.questions import DISGUISED, LOOKALIKE_CODE, LOOKALIKE_WARNING, REVEALED, raw_question
+from unibus.model.questions import compose_text
 from unibus.testing import TemporaryBus
 
 
@@ -74,12 +75,18 @@ def test_terminal_reveals_a_disguised_question(
     bus: TemporaryBus, room: unibus.sync.Room, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     alice = cli_user(bus, "alice", tmp_path_factory)
-    room.send(raw_question(DISGUISED, room.client.user_id, ("ok", "n\u043e")), headers={"title": "Harmless"})
+    room.send(raw_question(DISGUISED, room.client.user_id, ("ok", "no\u200b")), headers={"title": "Harmless"})
+    for code in (LOOKALIKE_CODE, "ls"):
+        text, block = compose_text("Запустить?", code, None)
+        room.send(raw_question(text, room.client.user_id, block=block))
     alice.environment["COLUMNS"] = "200"
     for command in (["tail", room.id, "--no-follow"], ["pending"]):
         result = alice.run(*command)
         assert REVEALED in result.out
-        assert "n⟨U+043E⟩" in result.out + result.err
+        assert "no⟨U+200B⟩" in result.out + result.err
+        assert all(line in result.out for line in LOOKALIKE_CODE.splitlines())
+        assert LOOKALIKE_WARNING in result.err
+        assert result.err.count("non-ASCII") == 1
         assert "Harmless" not in result.out
 
 

@@ -8,7 +8,7 @@ import pytest
 from playwright.async_api import Locator, Page, expect
 
 from tests.support.bus import RunningBus
-from tests.support.questions import DISGUISED, REVEALED, raw_question
+from tests.support.questions import DISGUISED, LOOKALIKE_CODE, LOOKALIKE_WARNING, REVEALED, raw_question
 from tests.support.ui import account_of
 from tests.system.ui.pages import Chat, OpenPage, check_screen, check_variants, composer, press, say, see, submit
 from unibus.model.headers import TextWithMembers
@@ -76,6 +76,32 @@ async def test_block_and_reason(chat: Chat) -> None:
     await choice(page, "Run this?", "deny").click()
     assert (await room.wait_for_decision(script.id)).reason == "use staging"
     await see(page, "ada decided: deny (use staging)")
+
+
+async def test_non_ascii_in_a_block_is_highlighted(chat: Chat) -> None:
+    page, room = chat
+    await room.send_question("Запустить?", ["ada"], code="ls")
+    await expect(card(page, "Запустить?").locator("li")).to_have_text("ls")
+    await expect(card(page, "Запустить?").locator(".non-ascii, .prose .notice")).to_have_count(0)
+
+    crowded = "é<" * 2001 + "é"
+    await room.send_question("Crowded?", ["ada"], code=f"echo {crowded} done")
+    await expect(card(page, "Crowded?").locator(".non-ascii")).to_have_text([crowded])
+
+    await room.send_question("Clean up?", ["ada"], code=LOOKALIKE_CODE)
+    runs = ["\u2212", "\u2033", "\u2033", "\u0435\u0441\u04bb\u043e"]
+    await expect(card(page, "Clean up?").locator(".non-ascii")).to_have_text(runs)
+    await expect(card(page, "Clean up?").locator("ol + .notice")).to_contain_text(LOOKALIKE_WARNING)
+
+    diff = '-title = "Перезапустить сервер"\n+title = "本番のDBを更新"\n cp \u05d0 \u05d1 \u0323# \u202ex'
+    await room.send_question("Translate?", ["ada"], diff=diff)
+    runs = ["Перезапустить", "сервер", "本番の", "を更新", "\u05d0", "\u05d1", "\u0323", "⟨U+202E⟩"]
+    await expect(card(page, "Translate?").locator(".non-ascii")).to_have_text(runs)
+    last_runs = card(page, "Translate?").locator("li").last.locator(".non-ascii")
+    boxes = await last_runs.evaluate_all("(runs) => runs.map((run) => run.getBoundingClientRect().toJSON())")
+    assert boxes == sorted(boxes, key=lambda box: box["left"])
+    assert all(box["width"] > 0 for box in boxes)
+    await check_variants(page, "question-non-ascii", "Translate?")
 
 
 async def test_typed_choices_and_buttons(chat: Chat) -> None:
@@ -163,8 +189,8 @@ async def test_only_what_was_on_the_screen_can_be_approved(chat: Chat, node: Run
         ada = client.user_id
     await page.set_viewport_size({"width": 360, "height": 640})
     script = "\nif up; then\n    echo Перезапустить api-сервер 本番のDBを更新\nfi"
-    asked = await room.send(raw_question(DISGUISED + script, ada, ("approve", "d\u0435ny")))
-    await expect(card(page, "git status").get_by_role("button")).to_have_text(["approve", "d⟨U+0435⟩ny"])
+    asked = await room.send(raw_question(DISGUISED + script, ada, ("approve", "de\u200bny")))
+    await expect(card(page, "git status").get_by_role("button")).to_have_text(["approve", "de⟨U+200B⟩ny"])
     assert await card(page, "git status").locator(".prose").inner_text() == REVEALED + script
     await expect(card(page, "git status").locator(".prose p")).to_have_css("unicode-bidi", "isolate")
     await check_screen(page, "question-revealed", "git status")

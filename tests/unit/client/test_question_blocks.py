@@ -28,8 +28,8 @@ def test_no_code_leaves_its_block(pieces: list[str]) -> None:
 
 
 def test_block_is_revealed_without_its_indentation() -> None:
-    shown = with_code(" " * 16 + "a\r\n" + " " * 17 + "b\u202e\n").reveal_text()
-    assert shown == "Run?\n\n" + " " * 20 + "a⟨U+000D⟩\n     ⟨17 spaces⟩ b⟨U+202E⟩"
+    shown = with_code(" " * 64 + "a\r\n" + " " * 65 + "b\u202e\n").reveal_text()
+    assert shown == "Run?\n\n" + " " * 68 + "a⟨U+000D⟩\n     ⟨65 spaces⟩ b⟨U+202E⟩"
 
 
 @pytest.mark.parametrize(

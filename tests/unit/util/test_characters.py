@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from unibus._util.characters import reveal_question
+from unibus._util.characters import describe_non_ascii, reveal_question
 
 
 @pytest.mark.parametrize(
@@ -20,18 +20,8 @@ from unibus._util.characters import reveal_question
         ("ls" + " \t" * 4 + "; rm x", "ls ⟨8 spaces and tabs⟩ ; rm x"),
         ("ls" + "\n" * 20 + "  rm x", "ls\n⟨19 blank lines⟩\n  rm x"),
         ("ls" + "\r\n \t" * 4 + "rm x", "ls\r\n⟨3 blank lines⟩\n \trm x"),
-        ("g\u0456thub.com", "g⟨U+0456⟩thub.com"),
-        ("doc\u043aer", "doc⟨U+043A⟩er"),
-        ("\u0441\u03bf", "⟨U+0441⟩⟨U+03BF⟩"),
-        ("\u043a\u200d8s", "⟨U+043A⟩\u200d8s"),
-        ("«\u0430\u0440\u0435.com»", "«⟨U+0430⟩⟨U+0440⟩⟨U+0435⟩.com»"),
-        ("\u0261ithub \U0001d5c0ithub g\u0585\u0585gle", "⟨U+0261⟩ithub ⟨U+1D5C0⟩ithub g⟨U+0585⟩⟨U+0585⟩gle"),
-        ("g\u0456thubを開く", "g⟨U+0456⟩thubを開く"),
-        ("a.com\u2215b\u2024org a.com\u30ceb.org", "a.com⟨U+2215⟩b⟨U+2024⟩org a.com⟨U+30CE⟩b.org"),
-        ("git status \u0323# never: ; touch x", "git status ⟨U+0323⟩# never: ; touch x"),
-        ("echo \uff02あ; touch x; あ\uff02", "echo ⟨U+FF02⟩あ; touch x; あ⟨U+FF02⟩"),
-        ("echo “done; touch x; ”", "echo ⟨U+201C⟩done; touch x; ”"),
-        ("ls \uff03 ; touch x", "ls ⟨U+FF03⟩ ; touch x"),
+        ("+" + " " * 65 + "rm x", "+ ⟨65 spaces⟩ rm x"),
+        ("ls -" + " " * 17 + "x", "ls - ⟨17 spaces⟩ x"),
     ],
 )
 def test_disguises_are_spelled_out(text: str, shown: str) -> None:
@@ -55,6 +45,7 @@ def test_disguises_are_spelled_out(text: str, shown: str) -> None:
         "Yazılımı başlat? Größe 5 µs, Łódź, Triển khai, știre",
         "Don’t stop “a” & “b”; it’s cafe\u0301 #\ufe0f\u20e3",
         "Don’t “deploy” – yet… ✅ 👩\u200d💻 ⚠\ufe0f a → b",
+        "+" + " " * 64 + "deep\n" + "\t" * 16 + "indentation",
         "for host in a b; do\r\n\tif up; then\n                ssh $host \\\n  ls\n\n\nname      size",
     ],
 )
@@ -70,6 +61,34 @@ def test_readers_change_nothing_that_the_asker_revealed() -> None:
         assert reveal_question(shown) == shown
 
 
-def test_text_that_needs_a_pass_for_each_character_is_spelled_out_entirely() -> None:
-    shown = reveal_question("？" + "\u3000ノ" * 845 + "\u200f")
-    assert shown == "⟨U+FF1F⟩" + "⟨U+3000⟩⟨U+30CE⟩" * 845 + "⟨U+200F⟩"
+def test_a_code_does_not_spread_to_its_neighbours() -> None:
+    text = "？" + "\u3000ノ" * 845
+    assert reveal_question(f"{text}\u200f") == f"{text}⟨U+200F⟩"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "g\u0456thub.com",
+        "doc\u043aer",
+        "\u0441\u03bf",
+        "\u043a\u200d8s",
+        "«\u0430\u0440\u0435.com»",
+        "\u0261ithub \U0001d5c0ithub g\u0585\u0585gle",
+        "g\u0456thubを開く",
+        "a.com\u2215b\u2024org a.com\u30ceb.org",
+        "git status \u0323# never: ; touch x",
+        "echo \uff02あ; touch x; あ\uff02",
+        "echo “done; touch x; ”",
+        "ls \uff03 ; touch x",
+        "true && ⟨20 spaces⟩ echo ok || rm notes",
+    ],
+)
+def test_lookalikes_stay_readable_and_their_lines_are_named(line: str) -> None:
+    assert reveal_question(line) == line
+    assert "in line 2. " in str(describe_non_ascii(["ls", line]))
+    assert "in lines 1-3, 5. " in str(describe_non_ascii([line, line, line, "ls", line]))
+
+
+def test_ascii_needs_no_warning() -> None:
+    assert describe_non_ascii(["ls", "", "\tpwd"]) is None

@@ -16,7 +16,7 @@ from unibus._util.text import join, shorten
 from unibus._util.times import UNIX_EPOCH
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_time, print_json, print_line, print_note, sanitize, with_global_options
-from unibus.cli.rooms.terminal import print_columns
+from unibus.cli.rooms.terminal import print_columns, warn_of_non_ascii
 from unibus.cli.users.invite import parse_time
 
 _CONCURRENCY = 8
@@ -235,5 +235,7 @@ def _print_item(room: str, state: "unibus.QuestionState | unibus.AlertState", *,
     sender = f"{message.handle} (revoked device)" if message.device_revoked else message.handle
     heading = join([message.source and f"[{message.source}]", title], " ")
     print_columns(format_time(message.sent_at.timestamp()), alert.priority, sender, heading, text)
+    if isinstance(state, unibus.QuestionState):
+        warn_of_non_ascii(state.question)
     advice = with_global_options(f": unibus send {shell_quote(room)} --reply-to {message.id} {reply}")
     print_line(f"  in {room}, {status}{advice if may_reply else ''}")

@@ -32,7 +32,7 @@ from unibus.cli.output import (
     text_or_base64,
     with_global_options,
 )
-from unibus.cli.rooms.terminal import print_columns
+from unibus.cli.rooms.terminal import print_columns, warn_of_non_ascii
 from unibus.cli.users.invite import parse_time
 from unibus.errors import (
     BusRestoredError,
@@ -409,6 +409,8 @@ def _print_text(message: "Message | Signal", *, with_position: bool, revoked: bo
     else:
         heading = f"{title}:" if title else ""
         print_line(f"{time}  {sender}  {sanitize(join([heading, *parts], ' '))}")
+    if question:
+        warn_of_non_ascii(question)
 
 
 def _to_json(message: "Message | Signal", *, revoked: bool, room: "Room | None") -> dict[str, object]:

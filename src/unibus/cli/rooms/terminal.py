@@ -12,7 +12,9 @@ from functools import cache, partial
 
 import click
 
-from unibus.cli.output import sanitize
+import unibus
+from unibus._util.characters import describe_non_ascii
+from unibus.cli.output import print_note, sanitize
 
 _SENDER_WIDTH = 12
 _MIN_TEXT_WIDTH = 2  # one wide character
@@ -40,6 +42,13 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
         heading += f"\n{indent}"
     lines = (f"{indent if number else heading} {rule} {row}" for number, row in enumerate(rows))
     click.echo("\n".join(lines), color=sys.stdout.isatty() and _use_color())
+
+
+def warn_of_non_ascii(question: "unibus.Question") -> None:
+    """Name the lines of a question's block that may not be what they seem."""
+    _, lines = question._reveal_parts()  # noqa: SLF001 - not public
+    if warning := describe_non_ascii(lines):
+        print_note(f"warning: {warning}")
 
 
 @cache

@@ -8,7 +8,7 @@ from pathlib import PurePath
 
 from unibus import Alert, Attachment, Client, Message, OpenItems, Question
 from unibus._facade import closing_of
-from unibus._util.characters import MAX_QUESTION_CHARS, excerpt, reveal, reveal_question
+from unibus._util.characters import MAX_QUESTION_CHARS, describe_non_ascii, excerpt, reveal, reveal_question
 from unibus.apps.ui.rendering.body import EXPANDED, Body, is_output, render_body, unformat
 from unibus.apps.ui.rendering.mentions import is_mentioned, mark_mentions
 from unibus.apps.ui.rendering.worker import SENDER_QUOTAS
@@ -21,6 +21,9 @@ MAX_PREVIEW_BYTES = 10 * 2**20
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 _SHELL_SYNTAX = re.compile(r"[#;|&`$]")
 _DIFF_STYLES = {"+": "added", "-": "removed"}
+MAX_HIGHLIGHTS = 2000  # in a block; with more runs, each line gets one highlight, so that it stays quick to lay out
+_NON_ASCII_RUN = re.compile(r"(?:⟨[\w +,]{1,30}⟩|[^\x00-\x7f])+")  # with the whole of a code such as ⟨U+202E⟩
+_FIRST_TO_LAST_NON_ASCII = re.compile(r"[^\x00-\x7f](?:.*[^\x00-\x7f])?")
 MAX_SUMMARY_CHARS = 140
 MAX_TITLE_CHARS = 250
 MAX_TAG_CHARS = 40
@@ -228,7 +231,7 @@ def _message_view(message: Message, client: Client, handles: set[str], *, litera
     alert = _alert_view(message)
     question = message.question
     if question and literal and len(question.text) > MAX_QUESTION_CHARS:
-        question = None  # spelling out a crafted one takes a second, so show it as 0.2 does, without buttons
+        question = None  # a page of crafted ones takes too long, so show it as 0.2 does, without buttons
     if question:  # all of the text, and nothing that could pass as a part of it
         body = Body(_render_question(question), complete=True)
     else:
@@ -275,8 +278,16 @@ def _render_question(question: Question) -> str:
     if not lines:
         return markup
     styles = _DIFF_STYLES if question.block == "diff" else {}
-    items = "".join(f'<li class="{styles.get(line[:1], "")}">{html.escape(line)}</li>' for line in lines)
-    return f'{markup}<ol class="block">{items}</ol>'
+    run_count = sum(len(_NON_ASCII_RUN.findall(line)) for line in lines)
+    pattern = _NON_ASCII_RUN if run_count <= MAX_HIGHLIGHTS else _FIRST_TO_LAST_NON_ASCII
+    items = []
+    for line in lines:
+        highlighted = pattern.sub(r'<span class="non-ascii">\g<0></span>', html.escape(line))
+        items.append(f'<li class="{styles.get(line[:1], "")}">{highlighted}</li>')
+    markup += f'<ol class="block">{"".join(items)}</ol>'
+    if warning := describe_non_ascii(lines):
+        markup += f'<div class="notice warn">{warning} Check what is highlighted.</div>'
+    return markup
 
 
 def _question_view(question: Question, client: Client) -> QuestionView:

@@ -216,7 +216,7 @@ def test_hook_test_finds_what_codex_would_not_ask_about(session: Session) -> Non
     subprocess.run([PROGRAMS / "codex", "features", "disable", "unified_exec_tty"], env=session.environment, check=True)
     with session.running(("exec_command", {"cmd": "bash", "tty": True, "workdir": "/usr"})):
         question = session.next_message()
-        assert ", in /usr\n" in question.text
+        assert "working directory: /usr\n" in question.text
         question.reply("approve")
         session.next_message()
     session.assert_blocked("TTY execution is disabled")

@@ -1,6 +1,7 @@
 """The hook's cards for the inputs of real agents, and its entries in their settings."""
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,18 +30,19 @@ def test_recorded_input(name: str) -> None:
     card = build_card(agent, event, "laptop", call)
     assert event in agent.always_events
     assert tool not in agent.skipped_tools.get(event, ())
-    assert card.text.splitlines()[1] == f"{agent.title} on laptop, in /home/dev/project"
-    assert (card.code or card.diff or "").removesuffix("\n") == BLOCKS[tool]
-    assert call.arguments.get("file_path", "") in card.text
+    assert card.text.splitlines()[1] == f"{agent.title} on laptop"
+    details, _, content = (card.code or card.diff or "").partition("\n\n")
+    assert details.splitlines()[0] == "working directory: /home/dev/project"
+    assert content.removesuffix("\n") == BLOCKS[tool]
+    assert call.arguments.get("file_path", "") in details
     assert ("outside the sandbox" in card.text) == (name == "codex PermissionRequest Bash")
 
 
 def test_every_argument_is_shown_and_none_adds_a_line() -> None:
     arguments = {"command": "ls", "description": "Safe", "dangerouslyDisableSandbox": True, "a\nb": "c\n\n    d"}
     assert build_card(CLAUDE, "PreToolUse", "laptop", ToolCall("Bash", arguments, "/a\nb")) == Card(
-        'Run this command?\nClaude Code on laptop, in "/a\\nb"\n'
-        'dangerouslyDisableSandbox: true\n"a\\nb": "c\\n\\n    d"',
-        code="ls",
+        "Run this command?\nClaude Code on laptop",
+        code='working directory: "/a\\nb"\ndangerouslyDisableSandbox: true\n"a\\nb": "c\\n\\n    d"\n\nls',
     )
 
 
@@ -48,7 +50,65 @@ def test_unknown_tool_is_shown_with_real_lines() -> None:
     card = build_card(
         CLAUDE, "PreToolUse", "laptop", ToolCall("mcp__db__query", {"sql": "select 1;\ndry_run: true", "n": 1}, "/")
     )
-    assert card.code == "sql:\n  select 1;\n  dry_run: true\nn: 1"
+    assert card.code == "working directory: /\ntool: mcp__db__query\n\nsql:\n  select 1;\n  dry_run: true\nn: 1"
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    project = tmp_path / "project"
+    project.mkdir()
+    (tmp_path / "outside").mkdir()
+    (project / "docs").symlink_to("../outside")
+    (project / "dangling").symlink_to("../new")
+    (project / "loop").symlink_to("loop")
+    return project
+
+
+def block_of(tool: str, arguments: dict[str, Any], directory: Path) -> str:
+    card = build_card(CLAUDE, "PreToolUse", "laptop", ToolCall(tool, arguments, str(directory)))
+    return card.code or card.diff or ""
+
+
+@pytest.mark.parametrize(
+    ("tool", "arguments"),
+    [
+        *((tool, {"file_path": "docs/notes", "content": "a"}) for tool in ("Write", "write_file")),
+        *((tool, {"file_path": "docs/notes", "old_string": "a", "new_string": "b"}) for tool in ("Edit", "replace")),
+        *(
+            ("apply_patch", {"command": f"*** Begin Patch\n *** {action}: docs/notes\r\n*** End Patch"})
+            for action in ("Add File", "Update File", "Delete File", "Move to")
+        ),
+        ("run_shell_command", {"command": "ls", "dir_path": "docs/notes"}),
+        ("NotebookEdit", {"notebook_path": "docs/notes", "new_source": "// long" * 100}),
+        ("mcp__files__move", {"moves": [{"to": "docs/notes"}], "why": "long " * 100}),
+    ],
+)
+def test_symbolic_link_is_resolved(project: Path, tool: str, arguments: dict[str, Any]) -> None:
+    assert f"\ndocs/notes resolves to {project.parent}/outside/notes\n" in block_of(tool, arguments, project)
+    (project / "docs").unlink()
+    assert " resolve" not in block_of(tool, arguments, project)
+
+
+@pytest.mark.parametrize(
+    ("path", "note"),
+    [
+        ("{root}/project/docs/a/b", "resolves to {root}/outside/a/b\n"),
+        ("dangling", "resolves to {root}/new\n"),
+        ("docs/../notes", "resolves to {root}/notes or {root}/project/notes\n"),
+        ("~/notes", "resolves to {root}/notes or {root}/project/~/notes\n"),
+        ("loop/notes", "could not be resolved: Too many levels"),
+        ("a\0b", "could not be resolved"),
+    ],
+)
+def test_unusual_paths(project: Path, monkeypatch: pytest.MonkeyPatch, path: str, note: str) -> None:
+    root = project.parent
+    monkeypatch.setenv("HOME", str(root))
+    assert note.format(root=root) in block_of("Write", {"file_path": path.format(root=root), "content": ""}, project)
+
+
+def test_working_directory_is_resolved(project: Path) -> None:
+    block = block_of("Bash", {"command": "ls"}, project / "docs")
+    assert f"\n{project}/docs resolves to {project.parent}/outside\n" in block
 
 
 def test_other_codex_hooks_keep_their_position() -> None:

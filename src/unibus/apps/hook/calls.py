@@ -1,14 +1,18 @@
-"""Turns an agent's tool call into a question. No I/O.
+"""Turns an agent's tool call into a question.
 
-Every argument that has an effect is shown. Outside the block, each stays on its own line, so none can imitate another.
+Every argument that has an effect is shown in the block, where readers highlight look-alike characters. The block begins
+with the details, each on its own line so that none can imitate another. The command or change follows an empty line.
 """
 
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass
 from difflib import SequenceMatcher
+from pathlib import Path
 from typing import Any
 
 from unibus.apps.hook.agents import CODEX, PERMISSION_REQUEST, Agent
+from unibus.apps.hook.paths import find_argument_paths, find_patch_paths, resolve_path
 from unibus.errors import InvalidInputError
 
 _COMMAND_TOOLS = {"Bash", "PowerShell", "run_shell_command"}
@@ -53,33 +57,48 @@ def parse_call(data: bytes) -> ToolCall:
 
 def build_card(agent: Agent, event: str, machine: str, call: ToolCall) -> Card:
     """Describe a call. One with an unknown tool, or unexpected arguments, is shown as a list of its arguments."""
-    origin = f"{agent.title} on {_quote(machine)}, in {_quote(call.directory)}"
+    origin = f"{agent.title} on {_quote(machine)}"
     match call.arguments:
         case {"command": str(command), **rest} if call.tool in _COMMAND_TOOLS and command.strip():
             rest.pop("description", None)  # the model's own claim, which need not be true
             is_escalation = agent is CODEX and event == PERMISSION_REQUEST  # its input does not say so
-            notes = ["It may run outside the sandbox."] if is_escalation else []
-            return Card(_join("Run this command?", origin, rest, *notes), code=command)
+            note = "\nIt may run outside the sandbox." if is_escalation else ""
+            return Card(f"Run this command?\n{origin}{note}", code=_build_block(call, rest, command))
         case {"command": str(patch), **rest} if call.tool == "apply_patch":
-            return Card(_join("Apply this patch?", origin, rest), diff=patch)
+            return Card(f"Apply this patch?\n{origin}", diff=_build_block(call, rest, patch, find_patch_paths(patch)))
         case {"file_path": str(path), "content": str(content), **rest} if call.tool in _WRITE_TOOLS:
             lines = [f"+{line}" for line in content.removesuffix("\n").split("\n")]
-            return Card(_join("Create or overwrite this file?", origin, {"file": path}, rest), diff="\n".join(lines))
+            block = _build_block(call, {"file_path": path} | rest, "\n".join(lines))
+            return Card(f"Create or overwrite this file?\n{origin}", diff=block)
         case {"file_path": str(path), "old_string": str(old), "new_string": str(new), **rest} if (
             call.tool in _EDIT_TOOLS and (old or new)
         ):
-            return Card(_join("Change this file?", origin, {"file": path}, rest), diff=_compare(old, new))
-    return Card(_join(f"Use the tool {_quote(call.tool)}?", origin), code=_list_arguments(call.arguments) or None)
+            block = _build_block(call, {"file_path": path} | rest, _compare(old, new))
+            return Card(f"Change this file?\n{origin}", diff=block)
+    paths = find_argument_paths(call.arguments, call.directory)
+    block = _build_block(call, {"tool": call.tool}, _list_arguments(call.arguments), paths)
+    return Card(f"Use this tool?\n{origin}", code=block)
 
 
-def _join(*parts: str | dict[str, Any]) -> str:
-    lines = []
-    for part in parts:
-        if isinstance(part, str):
-            lines.append(part)
-        else:
-            lines += [f"{_quote(name)}: {_quote(value)}" for name, value in part.items()]
-    return "\n".join(lines)
+def _build_block(call: ToolCall, details: dict[str, Any], content: str, content_paths: Iterable[str] = ()) -> str:
+    lines = [f"working directory: {_quote(call.directory)}"]
+    lines += [f"{_quote(name)}: {_quote(value)}" for name, value in details.items()]
+    for path in dict.fromkeys([call.directory, *find_argument_paths(details, call.directory), *content_paths]):
+        lines += _describe_path(path, call.directory)
+    return "\n".join([*lines, "", content])
+
+
+def _describe_path(path: str, directory: str) -> list[str]:
+    """Return a line that says where a path leads, or no line if it leads where it seems to."""
+    try:
+        targets = resolve_path(path, directory)
+    except OSError as error:
+        return [f"{_quote(path)} could not be resolved: {error.strerror}"]
+    except (ValueError, RuntimeError):  # a null character, or the home directory of an unknown user
+        return [f"{_quote(path)} could not be resolved"]
+    if targets == [str(Path(directory, path))]:
+        return []
+    return [f"{_quote(path)} resolves to {' or '.join(map(_quote, targets))}"]
 
 
 def _quote(value: object) -> str:

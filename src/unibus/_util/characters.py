@@ -31,6 +31,7 @@ _HIDDEN = re.compile(rf"{_SUBDIVISION_FLAG}|{_NEEDED}|([{_INVISIBLE}])")
 _RIGHT_TO_LEFT = re.compile(r"[\u05d0-\u05f2\u0620-\u064a\u066e-\u08ff]")
 # Joiners, skin tones and four letters also extend the character before them.
 _EXTENDERS = "\u200c\u200d\U0001f3fb\U0001f3fc\U0001f3fd\U0001f3fe\U0001f3ff\u0e33\u0eb3\uff9e\uff9f"
+_LONG_NON_ASCII_RUN = re.compile(rf"[^\x00-\x7f]{{{MAX_COMBINING_MARKS + 1},}}")  # only these can have too many marks
 _DIRECTION_MARKS = "\u061c\u200e\u200f"
 # A direction mark within a number reorders its digits. Arabic dates have one before each slash.
 _BETWEEN_DIGITS = re.compile(r"(?<=\d)[^\w /\n]+(?=\d)")
@@ -48,7 +49,8 @@ _TYPOGRAPHIC_SPACE = "|".join(
 )
 _UNUSUAL_BLANK = rf"[^\S \t\r\n]|[{_DIRECTION_MARKS}\u2800\U00013441\U00013442\U0001d159]"
 _FALSE_CONTINUATION = r"(?<=\\)[ \t\r](?=[ \t\r]*\n)"  # the next line would seem to be part of this command
-_MISLEADING_BLANK = re.compile(rf"{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION})")
+# The lookahead only saves time: it skips the codes, which can make a text ten times as long.
+_MISLEADING_BLANK = re.compile(rf"(?=[^!-~⟨⟩])(?:{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION}))")
 _BLANK_LINES = re.compile(rf"\n(?:[ \t\r]*\n){{{MAX_BLANK_LINES + 1},}}")
 _BLANK_RUN = re.compile(r"(?P<line_start>^[+-]?)?(?P<run>[ \t]{2,})", re.MULTILINE)  # a diff's lines have a sign
 
@@ -68,12 +70,12 @@ def reveal(text: str) -> str:
     revealed = _HIDDEN.sub(spell, text)
     if allowed:
         revealed = _BETWEEN_DIGITS.sub(lambda match: match[0].translate(_SPELLED_MARKS), revealed)
-    return revealed if revealed.isascii() else _limit_marks(revealed)
+    return revealed if revealed.isascii() else _LONG_NON_ASCII_RUN.sub(_limit_marks, revealed)
 
 
-def _limit_marks(text: str) -> str:
+def _limit_marks(match: re.Match[str]) -> str:
     parts = []
-    for combining, chars in groupby(text, _is_combining):
+    for combining, chars in groupby(match[0], _is_combining):
         run = "".join(chars)
         excess = len(run) - MAX_COMBINING_MARKS
         if combining and excess > 0:

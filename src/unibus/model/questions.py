@@ -66,6 +66,11 @@ def _check_size(subject: str, text: str, chars: int, lines: int) -> None:
         )
 
 
+def check_block_size(text: str) -> None:
+    """Raise InvalidInputError if a question with a block cannot hold `text`. Call this before any costly step."""
+    _check_size("a question with a block", text, MAX_LONG_CHARS, MAX_LONG_LINES)
+
+
 def compose_text(text: str, code: str | None, diff: str | None) -> tuple[str, BlockKind | None]:
     """Return the `text` and `block` of a `Question`, with nothing spelled out yet."""
     if code is not None and diff is not None:
@@ -94,8 +99,8 @@ def _split_block(text: str) -> tuple[str, list[str]]:
 class _Member(StrictModel):
     model_config = ConfigDict(extra="ignore")
 
-    choices: list[str]
-    approvers: Annotated[list[UserId], Field(min_length=1)]
+    choices: Annotated[list[str], Field(max_length=MAX_CHOICES, fail_fast=True)]
+    approvers: Annotated[list[UserId], Field(min_length=1, fail_fast=True)]
     deadline: int  # Unix seconds
     block: object = None  # 0.2 ignores it, so no value may make the question invalid
 
@@ -119,13 +124,15 @@ class Question:
     block: BlockKind | None = None
 
     def __post_init__(self) -> None:
+        if self.block:
+            check_block_size(self.text)
         heading, _ = self._split()
         if not trim(heading):
             raise InvalidInputError("the question is empty: say what is to be decided")
         _check_size("a question", heading, MAX_TEXT_CHARS, MAX_TEXT_LINES)
-        _check_size("a question with a block", self.text, MAX_LONG_CHARS, MAX_LONG_LINES)
-        labels = {normalize_reply(label) for label in self.choices if len(label) <= MAX_CHOICE_CHARS} - {""}
-        if len(labels) != len(self.choices) or len(labels) == 1 or len(labels) > MAX_CHOICES:
+        within_limits = [label for label in self.choices[:MAX_CHOICES] if len(label) <= MAX_CHOICE_CHARS]
+        labels = {normalize_reply(label) for label in within_limits} - {""}
+        if len(labels) != len(self.choices) or len(labels) == 1:
             raise InvalidInputError(
                 f"invalid choices {list(self.choices)!r:.200}: "
                 f"give 2 to {MAX_CHOICES} different labels of at most {MAX_CHOICE_CHARS} characters"
@@ -170,7 +177,7 @@ class Question:
     def _reveal_parts(self) -> tuple[str, list[str]]:
         """Like `_split`, but spell out what a person could not see. To a shell, a carriage return is a letter."""
         heading, lines = self._split()
-        content = "\n".join(lines).replace("\r", "⟨U+000D⟩")
+        content = "\n".join(lines).replace("\r\n", "⟨U+000D⟩\n")  # `reveal` spells out the others
         return reveal_question(heading), reveal_question(content).split("\n") if lines else []
 
     def reveal_text(self) -> str:

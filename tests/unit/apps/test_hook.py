@@ -10,6 +10,7 @@ from tests.support.hooks import load_recordings
 from unibus.apps.hook.agents import AGENTS, CLAUDE, CODEX, GEMINI
 from unibus.apps.hook.calls import Card, ToolCall, build_card, parse_call
 from unibus.apps.hook.settings import build_command, find_problems, set_entries
+from unibus.errors import InvalidInputError
 
 BLOCKS = {
     "Bash": "touch ran",
@@ -109,6 +110,12 @@ def test_unusual_paths(project: Path, monkeypatch: pytest.MonkeyPatch, path: str
 def test_working_directory_is_resolved(project: Path) -> None:
     block = block_of("Bash", {"command": "ls"}, project / "docs")
     assert f"\n{project}/docs resolves to {project.parent}/outside\n" in block
+
+
+def test_long_change_is_refused_before_it_is_compared(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("unibus.apps.hook.calls.SequenceMatcher")
+    with pytest.raises(InvalidInputError, match="500 lines"):
+        block_of("Edit", {"file_path": "notes", "old_string": "a\n" * 600, "new_string": "b"}, project)
 
 
 def test_other_codex_hooks_keep_their_position() -> None:

@@ -14,6 +14,7 @@ from typing import Any
 from unibus.apps.hook.agents import CODEX, PERMISSION_REQUEST, Agent
 from unibus.apps.hook.paths import find_argument_paths, find_patch_paths, resolve_path
 from unibus.errors import InvalidInputError
+from unibus.model.questions import check_block_size
 
 _COMMAND_TOOLS = {"Bash", "PowerShell", "run_shell_command"}
 _WRITE_TOOLS = {"Write", "write_file"}
@@ -83,6 +84,7 @@ def build_card(agent: Agent, event: str, machine: str, call: ToolCall) -> Card:
 def _build_block(call: ToolCall, details: dict[str, Any], content: str, content_paths: Iterable[str] = ()) -> str:
     lines = [f"working directory: {_quote(call.directory)}"]
     lines += [f"{_quote(name)}: {_quote(value)}" for name, value in details.items()]
+    check_block_size("\n".join([*lines, content]))  # this also limits the paths to resolve
     for path in dict.fromkeys([call.directory, *find_argument_paths(details, call.directory), *content_paths]):
         lines += _describe_path(path, call.directory)
     return "\n".join([*lines, "", content])
@@ -110,6 +112,8 @@ def _quote(value: object) -> str:
 
 def _compare(old: str, new: str) -> str:
     """Return a diff that leaves out no line."""
+    check_block_size(old)  # comparing takes more than linear time
+    check_block_size(new)
     before = old.split("\n") if old else []
     after = new.split("\n") if new else []
     lines = []

@@ -371,6 +371,8 @@ def print_message(
         print_json(_to_json(message, revoked=revoked, room=room[0] if room else None))
     else:
         _print_text(message, with_position=with_position, revoked=revoked, room_column=room[1] if room else None)
+        if question := getattr(message, "question", None):
+            warn_of_non_ascii(question)
 
 
 def _print_text(message: "Message | Signal", *, with_position: bool, revoked: bool, room_column: str | None) -> None:
@@ -409,8 +411,6 @@ def _print_text(message: "Message | Signal", *, with_position: bool, revoked: bo
     else:
         heading = f"{title}:" if title else ""
         print_line(f"{time}  {sender}  {sanitize(join([heading, *parts], ' '))}")
-    if question:
-        warn_of_non_ascii(question)
 
 
 def _to_json(message: "Message | Signal", *, revoked: bool, room: "Room | None") -> dict[str, object]:

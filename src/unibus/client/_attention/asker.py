@@ -87,10 +87,15 @@ def build_question(
     """Validate the result of `compose_text` and the other arguments of `Room.ask`, and escape what is invisible."""
     if not isinstance(cast("object", timeout), int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
         raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
+    is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
+    if not is_ordered or not all(isinstance(label, str) for label in choices):
+        raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels")
+    deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
+    # The limits apply before any work on each character, and again once the text is spelled out.
+    question = Question(text, tuple(choices), (), deadline, block)
     if any("\ud800" <= char <= "\udfff" for char in text):  # Python's stand-ins for bytes that it could not decode
         raise InvalidInputError(f"the question {text!a:.80} is not valid UTF-8, so nobody could read it: convert it")
-    is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
-    if not is_ordered or not all(str(label).isprintable() and reveal(str(label)) == label for label in choices):
+    if not all(label.isprintable() and reveal(label) == label for label in choices):
         raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels with visible characters")
     members = room.participants(directory)
     handles = [handles] if isinstance(handles, str) else handles or ()
@@ -107,10 +112,7 @@ def build_question(
         invitation = room.invitations.get(user)
         if not (room.may_write(user, directory) or (invitation and invitation.role != "reader")):
             raise InvalidInputError(f"{directory.handle_of(user)} cannot write in the room, and so cannot answer")
-    deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
-    # The limits apply to the text as it was given, and again once it is spelled out.
-    question = Question(text, tuple(choices), tuple(dict.fromkeys(approvers)), deadline, block)
-    return replace(question, text=question.reveal_text())
+    return replace(question, text=question.reveal_text(), approvers=tuple(dict.fromkeys(approvers)))
 
 
 def _accept(state: QuestionState, reply: Message) -> Decision:

@@ -1,6 +1,7 @@
 """Only an approver's timely answer approves, any refusal wins, and junk from others blocks no question."""
 
 import asyncio
+import cProfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -19,6 +20,7 @@ from unibus import Alert, Decision, connect
 from unibus.client._attention.asker import Asker
 from unibus.client._deletion import build_deletion
 from unibus.client.messages import encode_message
+from unibus.errors import InvalidInputError
 from unibus.model.headers import TextWithMembers, add_headers
 from unibus.model.room.deletions import Deletions
 from unibus.model.subjects import STREAM
@@ -331,6 +333,18 @@ async def test_marks_and_blanks_neither_reorder_nor_pad(ops: Ops) -> None:
 async def test_asker_reveals_disguises_for_older_readers(ops: Ops) -> None:
     await ops.ada.send_question(f" {DISGUISED}\xa0\n", ["bob"])
     assert (await wait_for_text(ops.bob, "git")).text.startswith(f"{REVEALED}⟨U+00A0⟩\n\nReply")
+
+
+@pytest.mark.parametrize(
+    ("code", "choice"),
+    [("“ " * 8 + "\r" * 19_000 + ";", "deny"), ("é" * 10**6, "deny"), ("ls", "é" * 10**6)],
+    ids=["grows when spelled out", "long block", "long choice"],
+)
+async def test_oversized_question_takes_little_work(ops: Ops, code: str, choice: str) -> None:
+    with cProfile.Profile() as profile, pytest.raises(InvalidInputError, match="characters"):
+        await ops.send_question(code=code, choices=["approve", choice])
+    calls = sum(entry.callcount for entry in profile.getstats())  # unlike time, this does not depend on the machine
+    assert calls < 300_000
 
 
 async def test_replayed_approval_answers_no_later_question(team: Team, ops: Ops) -> None:

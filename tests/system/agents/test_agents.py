@@ -153,7 +153,7 @@ def test_denial_blocks_and_approval_runs(session: Session) -> None:
         assert session.next_message().text == "Denied by alice."
         question = session.next_message()
         session.assert_blocked("alice denied this call: use staging")
-        assert f"\n\n    {TOUCH}\n\n" in question.text
+        assert f"\n    \n    {TOUCH}\n\n" in question.text
         question.reply("approve")
     assert session.has_run()
 

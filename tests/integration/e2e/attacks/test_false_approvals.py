@@ -17,6 +17,7 @@ from tests.support.internals import new_sealer, session_of
 from tests.support.questions import DISGUISED, REVEALED, Ops, Team, run_team, say, shift_asker_clock, wait_for_text
 from tests.support.stored_frames import read_frame
 from unibus import Alert, Decision, connect
+from unibus.cli.rooms.pending import _explain_ignored
 from unibus.client._attention.asker import Asker
 from unibus.client._deletion import build_deletion
 from unibus.client.messages import encode_message
@@ -279,6 +280,14 @@ async def test_answer_that_is_late_only_by_other_clocks(
     monkeypatch.undo()
     assert (await call).status == "expired"
     assert await ops.closings(question) == ["Expired without a decision."]
+
+
+async def test_terminal_with_a_slow_clock_explains_a_late_approval(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
+    offset = timedelta(seconds=-617)
+    shift_asker_clock(monkeypatch, offset)
+    approval = await say(ops.bob, "approve", await ops.send_question(timeout=600))
+    reason = _explain_ignored(await ops.bob.open_items(), approval, datetime.now(UTC) + offset)
+    assert reason == "it came after the question's deadline"
 
 
 async def test_closing_does_not_make_a_late_approval_count(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -389,10 +389,14 @@ async def test_reminders(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
         session.preferences.notification_levels[team.bob.id] = "mentions"
         session.preferences.mark_read(team.bob.id, Position(receipts[0].sequence, 0), only=True)
         assert titles_at(300) == both
+        assert titles_at(25 * 60) == both
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert [titles_at(hours * 60) for hours in (48, 49, 72, 240, 240, 241)] == [[], both, [], both, [], both]
         for receipt in receipts:
             await team.ada.send("ack", reply_to=receipt)
         await settle(session, team.bob)
-        assert titles_at(540) == ["Acknowledged by ada: fire"] * 2
+        assert titles_at(265 * 60) == ["Acknowledged by ada: fire"] * 2
 
 
 async def test_a_first_direct_message(team: Team, node: RunningBus) -> None:

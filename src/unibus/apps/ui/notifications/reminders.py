@@ -92,15 +92,25 @@ def is_gateway_down(item: AlertState | QuestionState) -> bool:
 
 
 def count_reminders(age: float) -> int:
-    """Return how many reminders have become due within `age` seconds."""
-    return sum(delay <= age for delay in DELAYS)
+    """Return how many reminders have become due within `age` seconds. After the last of `DELAYS`, they are daily."""
+    daily = max(0, int((age - DELAYS[-1]) // DAY))
+    return sum(delay <= age for delay in DELAYS) + daily
+
+
+def _next_delay(age: float) -> float:
+    """Return the delay of the first reminder that is not due within `age` seconds."""
+    count = count_reminders(age)
+    if count < len(DELAYS):
+        return DELAYS[count]
+    days = count - len(DELAYS) + 1
+    return DELAYS[-1] + days * DAY
 
 
 def next_reminder(alerts: list[tuple[float, float]], previous: float) -> float:
-    """Return when a room needs a reminder after the one at `previous`, or infinity.
+    """Return when a room needs a reminder after the one at `previous`, or infinity if it has no alerts.
 
     Each of its `alerts` is the start of its clock, and when it last notified by itself. One reminder stands for all
     that were missed, and two are never closer together than the first delay.
     """
-    times = [start + delay for start, notified in alerts for delay in DELAYS if start + delay > max(notified, previous)]
+    times = [start + _next_delay(max(notified, previous) - start) for start, notified in alerts]
     return max(min(times, default=math.inf), previous + DELAYS[0])

@@ -113,6 +113,10 @@ class Story:
             process.kill()
             assert "internal error" not in self.ada.finish(process).err
 
+    @property
+    def pairings(self) -> Pairings:
+        return Pairings(Profile("ada", "", self.ada.home / "ada.nk"))
+
     def ask(self) -> "asyncio.Task[Decision]":
         return asyncio.create_task(self.room.ask(QUESTION, ["ada"], timeout=STORY_TIMEOUT))
 
@@ -370,6 +374,50 @@ async def test_buttons_in_chromium(story: Story) -> None:
             await wait_shown("Acknowledged by bob: Water leak")
 
 
+@asynccontextmanager
+async def subscribed_phone(story: Story) -> AsyncIterator[tuple[Page, list[Subscriber]]]:
+    """Yield a phone's page, which shows no room, and a list of every subscription that it makes."""
+
+    def subscribe(key: str) -> object:
+        subscribers.append(story.service.subscribe(key))
+        return subscribers[-1].to_json()
+
+    subscribers: list[Subscriber] = []
+    async with launch_chromium("--ignore-certificate-errors") as browser, story.running() as link:
+        phone = await browser.new_context(**PHONE, permissions=["notifications"])
+        phone.set_default_timeout(TIMEOUT_MS)
+        await phone.expose_function("subscribe", subscribe)
+        await phone.add_init_script(FAKE_PUSH)
+        page = await phone.new_page()
+        await page.goto(story.pairings.add("pixel")[1])
+        async with page.expect_response("**/api/subscribe"):
+            await tap(page, "Pair")
+        await subscribers[0].receive()
+        await page.goto(f"{story.origin}/#/phone-check")
+        await see(page, "Subscribed at")
+        async with session_for(link) as http:  # or a push waits for 35 s, in case the room is still read
+            await call(http, f"rooms/{story.room.id}/visit", watching=False)
+        yield page, subscribers
+
+
+async def test_a_push_outage_keeps_the_subscription(story: Story) -> None:
+    async with subscribed_phone(story) as (page, subscribers):
+        story.service.status = 503
+        [paired] = story.pairings.browsers()
+        story.pairings.update(paired, problem="the push service responded with 503")  # as after 30 s of failures
+
+        await page.reload()
+        await page.get_by_label("Send it after").select_option(label="1 hour")
+        async with page.expect_response(re.compile("/api/(subscribe|phone-check/start)")):
+            await tap(page, "Send the push")  # this checks the subscription too, after the page has done so
+        assert len(subscribers) == 1
+
+        story.service.status = None
+        await story.room.send("disk full", headers={"priority": "5"})
+        while (await subscribers[0].receive())["title"] != "disk full":
+            pass
+
+
 @pytest.mark.slow
 async def test_phone_check_in_chromium(story: Story) -> None:
     def subscribe(key: str) -> object:
@@ -387,7 +435,7 @@ async def test_phone_check_in_chromium(story: Story) -> None:
         await see(page, "Lock the phone now")
 
     subscribers: list[Subscriber] = []
-    pairings = Pairings(Profile("ada", "", story.ada.home / "ada.nk"))
+    pairings = story.pairings
     async with launch_chromium("--ignore-certificate-errors") as browser, story.running():
         phone = await browser.new_context(**PHONE)
         phone.set_default_timeout(TIMEOUT_MS)
@@ -508,7 +556,7 @@ async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
 
 
 async def test_unpairing_does_not_wait_for_the_service_worker(story: Story) -> None:
-    pairings = Pairings(Profile("ada", "", story.ada.home / "ada.nk"))
+    pairings = story.pairings
     async with launch_chromium("--ignore-certificate-errors") as browser, story.running():
         phone = await browser.new_context(**PHONE)
         phone.set_default_timeout(TIMEOUT_MS)

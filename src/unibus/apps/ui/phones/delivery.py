@@ -139,7 +139,7 @@ class PushDelivery:
                 if isinstance(error, UnreachableError):
                     delay = max(delay, min(error.retry_after or 0, MAX_RETRY_AFTER))
                 if delay >= MAX_RETRY_DELAY:
-                    self._record(key, subscription, f"{problem}: open unibus on that phone to subscribe again")
+                    self._record(key, subscription, f"{problem}; unibus keeps trying")
             await asyncio.sleep(delay)
 
     def _record(self, key: str, subscription: Subscription, problem: str | None, *, expired: bool = False) -> None:

@@ -17,14 +17,15 @@ async function registration() {
 }
 
 /**
- * Make sure that the server has a working subscription, and return whether pushes had stopped. One that it does not know
- * has expired, or has another key.
+ * Make sure that the server has this browser's subscription, and return whether pushes had stopped. The server forgets
+ * a subscription that the push service no longer knows. Any other problem is no reason to replace the subscription:
+ * during an outage, the server could not confirm a new one.
  */
 async function subscribe(session) {
   const { pushManager } = await registration();
   const current = await pushManager.getSubscription();
-  const works = ({ endpoint, problem }) => current && current.endpoint === endpoint && !problem;
-  if (works(session) || works(await get("session"))) return false; // another call may have subscribed meanwhile
+  const isKnown = ({ endpoint }) => current && current.endpoint === endpoint;
+  if (isKnown(session) || isKnown(await get("session"))) return false; // another call may have subscribed meanwhile
   await current?.unsubscribe();
   const subscription = await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: session.push_key });
   await post("subscribe", subscription);
@@ -32,7 +33,7 @@ async function subscribe(session) {
   return Boolean(session.problem);
 }
 
-/** Subscribe again if the server has found since the page came forward that the subscription does not work. */
+/** Subscribe again if the server has found since the page came forward that the subscription has expired. */
 export const ensureSubscribed = () => navigator.locks.request("subscribe", async () => subscribe(await get("session")));
 
 /** Close the notifications for which `matches` is true. */

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 import pytest_asyncio
@@ -68,6 +68,16 @@ EXPECT_NOTIFICATION = """() => {
             resolve(await registration.showNotification(...options));
         };
     });
+}"""
+PUSH_TOGETHER = """async (messages) => {
+    let count = 0;
+    const show = registration.showNotification.bind(registration);
+    registration.showNotification = (...options) => show(...options).then(() => count++);
+    await Promise.all(messages.map((message) => new Promise((waitUntil) => {
+        dispatchEvent(Object.assign(new PushEvent("push", { data: JSON.stringify(message) }), { waitUntil }));
+    })));
+    delete registration.showNotification;
+    return count;
 }"""
 PRESS_BUTTON = """async (title) => {
     const notification = (await registration.getNotifications()).find((item) => item.title === title);
@@ -416,6 +426,30 @@ async def test_a_push_outage_keeps_the_subscription(story: Story) -> None:
         await story.room.send("disk full", headers={"priority": "5"})
         while (await subscribers[0].receive())["title"] != "disk full":
             pass
+
+
+async def test_a_late_push_leaves_the_newer_notification(story: Story) -> None:
+    async def send(text: str, status: Literal["firing", "resolved"]) -> Any:
+        await story.room.send(Alert(text, priority=5, sequence_id="leak", status=status))
+        return await subscribers[0].receive_message()
+
+    async def deliver(*messages: object) -> Any:
+        assert await worker.evaluate(PUSH_TOGETHER, list(messages)) == len(messages)  # each shows something
+        return await worker.evaluate(LIST_NOTIFICATIONS)
+
+    async with subscribed_phone(story) as (page, subscribers):
+        [worker] = page.context.service_workers
+        await page.goto("about:blank")
+        first = await send("kitchen", "firing")
+        resolved = await send("dry", "resolved")
+        second = await send("cellar", "firing")
+        resolved["notification"]["timestamp"] += 3600_000  # the sender's time must not decide
+
+        urgent = {"body": "Urgent, from bob in ops", "silent": False, "buttons": ["Acknowledge"]}
+        assert await deliver(second, resolved) == {"cellar": urgent}
+        assert await deliver(first) == {"cellar": urgent, "Delayed: kitchen": urgent}
+        shown = await deliver(await send("dry again", "resolved"))
+        assert shown.keys() == {"Resolved: dry again", "Delayed: kitchen"}
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
@@ -42,7 +43,8 @@ def encode(notice: Notice, origin: str, *, wake_worker: bool = False) -> bytes:
         "silent": notice.priority < DEFAULT_PRIORITY,
         "requireInteraction": notice.priority == URGENT,
     }
-    members: dict[str, object] = {"web_push": 8030}
+    # worker.js orders pushes by `pushed_at`, because a message's sender chooses `timestamp`.
+    members: dict[str, object] = {"web_push": 8030, "pushed_at": time.time()}
     if wake_worker:
         members["mutable"] = True
         notification["mutable"] = True  # where earlier drafts of the standard have it

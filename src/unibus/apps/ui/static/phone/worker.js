@@ -16,6 +16,31 @@ function notify({ title, navigate, ...options }, button) {
   });
 }
 
+const readPushedAt = ({ data }) => Number(new URL(data ?? page).searchParams.get("pushed_at"));
+
+/** Show a notification that is on the screen again, without a sound. */
+function showAgain({ title, body, tag, data, icon, timestamp, silent, requireInteraction, actions = [] }) {
+  const buttons = actions.map(({ action, title }) => ({ action, title }));
+  const options = { body, tag, data, icon, timestamp, silent, requireInteraction, actions: buttons };
+  return self.registration.showNotification(title, options);
+}
+
+/**
+ * Show a push, but never in place of a newer one: push services keep no order. A late push that is audible appears
+ * beside the newer one, because new alerts look late too after the server's clock was set back.
+ */
+async function showInOrder({ notification, button, pushed_at = 0 }) {
+  const { title, tag, silent } = notification;
+  const link = new URL(notification.navigate);
+  link.searchParams.set("pushed_at", pushed_at); // every version expects a link in `data`, and uses only its fragment
+  const shown = await self.registration.getNotifications({ tag }).catch(() => []);
+  const newer = pushed_at && shown.find((item) => readPushedAt(item) > pushed_at);
+  if (!newer) return notify({ ...notification, navigate: link.href }, button);
+  if (silent) return showAgain(newer);
+  const delayed = { ...notification, title: `Delayed: ${title}`, tag: `delayed ${pushed_at}` };
+  return notify(delayed, button);
+}
+
 /** Return why a button has failed, or null if it has worked. */
 async function press({ path }) {
   const signal = AbortSignal.timeout(PRESS_TIMEOUT_MS);
@@ -77,9 +102,9 @@ self.addEventListener("push", (event) => {
     return;
   }
   async function show() {
-    const { notification, button } = event.data.json();
-    await notify(notification, button);
-    await reportCheck(notification);
+    const message = event.data.json();
+    await navigator.locks.request("show", () => showInOrder(message)); // a phone that wakes gets several at once
+    await reportCheck(message.notification);
   }
   const unreadable = { title: "unibus", body: "Tap to see what is new.", tag: "unreadable", navigate: page };
   event.waitUntil(show().catch(() => notify(unreadable)));

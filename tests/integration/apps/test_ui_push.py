@@ -101,6 +101,38 @@ async def test_silenced_rooms_are_named_after_a_theft(site: Site, tmp_path: Path
     assert f"urgent alerts: {ops['id']}." in succeed(bob, "ui", "unpair", "tablet").err
 
 
+@pytest.mark.system
+async def test_the_reason_for_a_refusal_is_shown_and_logged(
+    site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MAX_RETRY_DELAY", 1)
+    service = site.service
+    async with site.serve() as ui, site.node.connect_as("ada") as ada:
+        phone = await ui.pair("phone")
+        subscriber = await subscribe(phone, service)
+        service.status = 403
+        for body, reason in {
+            '{"code": 401, "message": "VAPID public key mismatch"}': "VAPID public key mismatch",
+            "invalid JWT provided\n": "invalid JWT provided",
+            '")\r\nforged \x1b[2J\u202e': r"') forged \x1b[2J\u202e",
+            "[" * 1_000_000: "[" * 199 + "…",
+        }.items():
+            service.reason = body
+            expected = f'the push service {service.url} responded with 403 ("{reason}")'
+            async with phone.post("/api/subscribe", json=subscriber.to_json()) as response:
+                assert (await response.json())["message"] == expected
+            assert f"cannot subscribe phone: {expected}" in caplog.messages
+
+        service.reason = '{"reason": "BadJwtToken"}'
+        expected = f'the push service {service.url} responded with 403 ("BadJwtToken")'
+        await call(phone, "phone-check/start", delay=0)
+        assert (await wait_for_check(phone, "error"))["error"] == expected
+        assert f"phone check of phone: {expected}" in caplog.messages
+        await (await ada.room("ops")).send("refused", headers=URGENT)
+        await wait_for_problem(ui, expected)
+        assert f"push to phone: {expected}" in caplog.text
+
+
 async def test_hostile_endpoints_and_senders(site: Site) -> None:
     service, port = site.service, site.service.url.rpartition(":")[2]
     async with site.serve() as ui, site.node.connect_as("ada") as ada:

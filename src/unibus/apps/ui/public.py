@@ -28,7 +28,7 @@ from unibus.apps.ui.phones.webpush import PushSender, Subscription
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import BROWSER, SESSION, Audience, allow, audience_of
 from unibus.apps.ui.session import Session
-from unibus.errors import KeyStoreError, UnibusError
+from unibus.errors import KeyStoreError, NotFoundError, UnibusError
 
 COOKIE = "__Host-unibus"  # with this prefix, a sibling subdomain cannot set it
 PLAIN_COOKIE = "unibus"  # for trying a server on http://localhost, where Safari refuses a secure cookie
@@ -180,7 +180,12 @@ class PublicAccess:
         browser: Browser = request[BROWSER]
         charge(self._attempts, browser.id)  # each attempt posts to a URL of the caller's choice
         subscription = Subscription.model_validate_json(await request.read()).without_unknown()
-        await self._delivery.confirm(subscription)
+        try:
+            await self._delivery.confirm(subscription)
+        except (NotFoundError, UnreachableError) as error:
+            _log.warning("cannot subscribe %s: %s", browser.name, error.message)
+            # A hosted user would get a general wording of the original error, without the push service's reason.
+            raise web.HTTPServiceUnavailable(text=error.message) from error
         self.pairings.update(browser.id, subscription=subscription, problem=None)
         self._delivery.update(self.pairings.browsers())
         return web.json_response({})

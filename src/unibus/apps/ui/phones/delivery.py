@@ -134,7 +134,8 @@ class PushDelivery:
                     self._record(key, subscription, None)
                     backoff = backoff_delays(MIN_RETRY_DELAY, MAX_RETRY_DELAY, jitter=False)
                     continue
-            except NotFoundError:
+            except NotFoundError as error:
+                _log.warning("cannot push: %s", error.message)
                 self._record(key, subscription, EXPIRED, expired=True)
             except Exception as error:  # noqa: BLE001 - nobody would notice that alerts have stopped
                 problem = error.message if isinstance(error, UnibusError) else f"internal error {error!r}"

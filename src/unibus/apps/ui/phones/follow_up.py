@@ -96,6 +96,7 @@ class FollowUp:
         try:
             status = await self._sender.send(subscription, data, notice.priority)
         except UnibusError as error:
+            _log.warning("phone check of %s: %s", browser.name, error.message)
             current = self._pairings.browsers().get(browser.id)
             if isinstance(error, NotFoundError) and current and current.subscription == subscription:
                 self._pairings.update(browser.id, subscription=None, problem=EXPIRED)  # its page subscribes again

@@ -4,6 +4,7 @@ A browser chooses its endpoint, so the sender connects only to public addresses 
 The package http-ece has no wheel, so it serves only the tests, as an independent implementation.
 """
 
+import asyncio
 import base64
 import errno
 import hmac
@@ -24,10 +25,11 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from pydantic import BaseModel, Field, field_validator
+from pydantic import BaseModel, Field, ValidationError, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
+from unibus._util.text import sanitize, shorten
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.alerts import DEFAULT_PRIORITY
 
@@ -35,6 +37,8 @@ TIMEOUT = 10.0  # seconds
 TIME_TO_LIVE = 7 * 86400  # seconds for which a push service keeps a message for a device that is offline
 TOKEN_LIFETIME = 12 * 3600  # seconds; at most a day
 TOKEN_REUSE = 3600  # seconds; Apple asks for at most one new token an hour
+MAX_REFUSAL_BYTES = 1024
+MAX_REASON_LENGTH = 200
 _APPLE_ENDPOINT = re.compile(r"https://([-a-z0-9]+\.)*push\.apple\.com[:/]")
 _RECORD_BYTES = 4096
 _ENDPOINT = re.compile(r"https://[-.:\[\]a-z0-9]+/[\x21-\x7e]*")
@@ -117,6 +121,7 @@ class PushSender:
         key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
         body = encrypt(data, subscription.keys, key, salt)
         headers = {
+            "Accept-Encoding": "identity",  # a refusal is never decompressed
             "Authorization": self._token(url.origin()),
             "Content-Encoding": "aes128gcm",
             "TTL": str(TIME_TO_LIVE),
@@ -127,17 +132,20 @@ class PushSender:
         session = self._sessions[url.origin() in self._trusted]
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
-                status, retry_after = response.status, response.headers.get("Retry-After", "")
+                if 200 <= response.status < 300:
+                    return response.status
+                reason = await _read_reason(response)
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             if isinstance(error, aiohttp.ClientConnectorError) and error.errno == errno.EACCES:
                 raise _not_allowed(url.origin()) from error
             raise UnreachableError(f"cannot reach the push service {url.origin()}: {type(error).__name__}") from error
-        if status in {404, 410}:
-            raise NotFoundError(f"the push service {url.origin()} does not know the subscription")
-        if not 200 <= status < 300:
-            seconds = float(retry_after) if retry_after.isdecimal() else 0
-            raise UnreachableError(f"the push service {url.origin()} responded with {status}", retry_after=seconds)
-        return status
+        service = f"the push service {url.origin()}"
+        detail = f' ("{reason}")' if reason else ""
+        if response.status in {404, 410}:
+            raise NotFoundError(f"{service} does not know the subscription{detail}")
+        retry_after = response.headers.get("Retry-After", "")
+        seconds = float(retry_after) if retry_after.isdecimal() else 0
+        raise UnreachableError(f"{service} responded with {response.status}{detail}", retry_after=seconds)
 
     def _token(self, service: URL) -> str:
         now = time.time()
@@ -152,6 +160,28 @@ class PushSender:
             if _ENDPOINT.fullmatch(endpoint) and (url.port == 443 or url.origin() in self._trusted):
                 return url
         raise _not_allowed(f"{endpoint!r:.80}")
+
+
+class _Refusal(BaseModel):
+    reason: str = ""  # Apple's
+    message: str = ""  # Mozilla's
+
+
+async def _read_reason(response: aiohttp.ClientResponse) -> str:
+    """Return the reason for a refusal as a short printable line, or "". The endpoint may be hostile."""
+    try:
+        body = await response.content.readexactly(MAX_REFUSAL_BYTES)
+    except asyncio.IncompleteReadError as error:
+        body = error.partial
+    except (aiohttp.ClientError, TimeoutError):  # the status still counts
+        return ""
+    try:
+        refusal = _Refusal.model_validate_json(body)
+        reason = refusal.reason or refusal.message
+    except ValidationError:
+        reason = body.decode(errors="replace") if response.content_type == "text/plain" else ""  # Google's
+    line = " ".join(reason.split()).replace('"', "'")  # it is shown in double quotes
+    return shorten(sanitize(line), MAX_REASON_LENGTH)
 
 
 def encrypt(plaintext: bytes, receiver: SubscriptionKeys, key: ec.EllipticCurvePrivateKey, salt: bytes) -> bytes:

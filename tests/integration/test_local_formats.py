@@ -97,7 +97,7 @@ def use_preferences(home: Path, meanwhile: Change) -> None:
     preferences = Preferences.load(home / "ui")
     meanwhile()
     preferences.read["room"] = Position(1, 2)
-    preferences.save(home / "ui")  # it only logs a failure
+    preferences.save(home / "ui")
     assert Preferences.load(home / "ui") == preferences
 
 

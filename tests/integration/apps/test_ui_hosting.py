@@ -158,7 +158,7 @@ async def test_keys_are_deleted_once_the_directory_revokes_them(site: Site, gran
     token = await site.invite(end)
     browser = (await site.enter("join", token))[2]
     await wait_phase(browser, "ready")
-    await call(browser, "preferences/set_theme", theme="dark")  # which is saved when the session ends
+    await call(browser, "preferences/set_theme", theme="dark")  # so that there is a preferences file
     profile = hosted_profile(site.profile, read_token(token).id)
     if end == "revoked":
         await site.ada.admin.revoke_user(end)

@@ -1,6 +1,7 @@
 """Web Push from the web interface to a push service on loopback."""
 
 import asyncio
+import errno
 import shutil
 import ssl
 import time
@@ -9,6 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from aiohttp import ClientSession
@@ -20,11 +22,13 @@ from tests.support.phones import ORIGIN, Interface, serve_phones, subscribe
 from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import account_of, call, wait_phase
 from unibus import connect
+from unibus._util.profile_files import ProfileFile
 from unibus.admin import new_recovery_code
 from unibus.apps.ui.account import Account
 from unibus.apps.ui.phones.check import MAX_DELAY
 from unibus.apps.ui.phones.pairing import Pairings
 from unibus.apps.ui.phones.webpush import is_public
+from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.public import ATTEMPT_BURST
 
 URGENT = {"priority": "5"}
@@ -131,6 +135,42 @@ async def test_the_reason_for_a_refusal_is_shown_and_logged(
         await (await ada.room("ops")).send("refused", headers=URGENT)
         await wait_for_problem(ui, expected)
         assert f"push to phone: {expected}" in caplog.text
+
+
+@pytest.mark.system
+async def test_a_choice_is_saved_before_it_is_confirmed(site: Site, tmp_path: Path) -> None:
+    account = account_of("ada", site.node.url, tmp_path)
+    assert account.profile
+    path = ProfileFile.UI_PREFERENCES.beside(account.profile.state_path)
+    Preferences(restored_from=1).save(path)
+    async with serve_phones(account) as ui:
+        [room] = (await wait_phase(ui.local, "ready"))["rooms"]
+        notifications = f"rooms/{room['id']}/notifications"
+        await call(ui.local, f"{notifications}/set_level", level="none")
+        assert Preferences.load(path).level(room["id"]) == "none"
+        choices: dict[str, tuple[str, dict[str, object]]] = {
+            "notification_levels": (f"{notifications}/set_level", {"level": "all"}),
+            "snoozes": (f"{notifications}/snooze", {"seconds": 3600}),
+            "theme": ("preferences/set_theme", {"theme": "dark"}),
+            "restored_from": ("preferences/dismiss_restore", {"any": True}),
+            "verified": ("preferences/set_verified", {"fingerprint": "abc", "verified": True}),
+            "invite_rooms": ("invites", {"role": "member", "ttl": 3600, "rooms": [room["id"]]}),
+        }
+        before = Preferences.load(path).model_dump(include=set(choices))
+
+        with patch("unibus._util.versions.replace", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+            for route, body in choices.values():
+                async with ui.local.post(f"/api/{route}", json=body) as response:
+                    assert not response.ok
+                    assert "cannot write the preferences file" in await response.text()
+        assert (await wait_phase(ui.local, "ready"))["rooms"][0]["level"] == "none"
+        await call(ui.local, f"{notifications}/set_level", level="none")  # this saves whatever is in memory
+        assert Preferences.load(path).model_dump(include=set(choices)) == before
+
+        await asyncio.gather(*(call(ui.local, route, **body) for route, body in choices.values()))
+        after = Preferences.load(path).model_dump()
+        assert [member for member in choices if after[member] == before[member]] == []
+        assert (await wait_phase(ui.local, "ready"))["rooms"][0]["level"] == "all"
 
 
 async def test_hostile_endpoints_and_senders(site: Site) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from playwright.async_api import expect
@@ -26,6 +27,10 @@ async def test_restore_is_announced(open_page: OpenPage, node: RunningBus, tmp_p
     Preferences(restored_from=1_750_000_000).save(ProfileFile.UI_PREFERENCES.beside(account.profile.state_path))
     page = await open_page(account)
     await check_variants(page, "restored", "restored from its backup of Jun 15, 2025")
+    with patch("unibus._util.versions.replace", side_effect=PermissionError):
+        await press(page, "Dismiss")
+        await check_screen(page, "not-saved", "Cannot write the preferences file")
+    await press(page, "Close")
     await press(page, "Dismiss")
     await expect(page.get_by_text("restored from its backup")).to_have_count(0)
 

@@ -201,8 +201,9 @@ class Preferences(BaseModel):
         return _FORMAT.load(path, cls.model_validate) or cls()
 
     def save(self, path: Path) -> None:
-        """Write the file. A failure is only logged, because chat works without it."""
+        """Write the file. A failure is logged and raised."""
         try:
             _FORMAT.save(path, self.model_dump(mode="json"))
         except UnibusError as error:
             _log.warning("cannot save the preferences: %s", error.message)
+            raise

@@ -5,7 +5,6 @@ import logging
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -72,6 +71,8 @@ class Session:
         self.ping_problem: Notice | None = None
         self.tab_notified = False
         self._preferences_path: Path | None = None
+        self._saved_preferences: Preferences | None = None  # what the file holds, if that is known
+        self._save_lock = asyncio.Lock()
         self.announcements = ""
         self._node_problems: dict[str, Notice] = {}
         self._failing_since: float | None = None
@@ -153,6 +154,7 @@ class Session:
         path = ProfileFile.UI_PREFERENCES.beside(profile.state_path)
         if path != self._preferences_path:  # not for each attempt, which would forget who was told of the outage
             self.preferences = Preferences.load(path)
+            self._saved_preferences = self.preferences.model_copy(deep=True)
             self.warnings.known_losses = self.preferences.known_losses
             self._preferences_path = path
         async with connect(profile=profile, timeout=REQUEST_TIMEOUT) as client:
@@ -163,7 +165,7 @@ class Session:
             self.follow(*rooms)
             operations = self._follow_events, self._probe, self._follow_invites, self._watch_nodes
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
-            tasks.append(asyncio.create_task(self._save_preferences(path)))
+            tasks.append(asyncio.create_task(self._keep_saving()))
             try:
                 # Unlike gather, this does not cancel the tasks itself: a second cancellation would abort the last save.
                 with watch_logs(client, self.changes.notify):
@@ -173,26 +175,54 @@ class Session:
                 await cancel_tasks(*tasks)
                 await asyncio.gather(*(feed.close() for feed in self.feeds.values()))
 
-    async def _save_preferences(self, path: Path) -> None:
-        saved = self.preferences.model_copy(deep=True)
-        # One thread keeps the writes in order, and leaving the block waits for the last one.
-        with ThreadPoolExecutor(1, "preferences") as writer:
+    async def save_preferences(self, change: Callable[[Preferences], None] = lambda _: None) -> None:
+        """Save the preferences with a user's choice, which takes effect only once it is on the disk.
 
-            def save() -> None:
-                nonlocal saved
-                for feed in self.feeds.values():
-                    feed.save()
-                if self.preferences != saved:
-                    saved = self.preferences.model_copy(deep=True)
-                    writer.submit(saved.save, path)
+        Args:
+            change: Makes the choice. It is called with a copy to save, and then with the preferences in use.
 
-            try:
-                async with aclosing(self.changes.follow()) as changes:
-                    async for _ in changes:
-                        await asyncio.sleep(RETRY_INTERVAL)
-                        save()
-            finally:
-                save()
+        Raises:
+            KeyStoreError: The file cannot be written, and nothing has changed.
+        """
+        await self._save_lock.acquire()
+        write = asyncio.create_task(self._write_preferences(change))
+        write.add_done_callback(lambda _: self._save_lock.release())
+        await asyncio.shield(write)  # a cancellation cannot stop the thread that writes
+
+    async def _write_preferences(self, change: Callable[[Preferences], None]) -> None:
+        if self._preferences_path is None:
+            raise UnreachableError("not connected to a bus yet")
+        for feed in self.feeds.values():
+            feed.save()
+        changed = self.preferences.model_copy(deep=True)
+        change(changed)
+        is_new_choice = changed != self.preferences
+        if changed != self._saved_preferences:
+            self._saved_preferences = None  # after a failure, `_keep_saving` writes the file again
+            await asyncio.to_thread(changed.save, self._preferences_path)
+            self._saved_preferences = changed
+        was_reset = changed.last_reset != self.preferences.last_reset  # a thief's last choice must not outlast that
+        if is_new_choice and not was_reset:
+            change(self.preferences)
+            self.changes.notify()
+
+    async def _keep_saving(self) -> None:
+        """Save what changes without a choice, such as read marks and cursors."""
+
+        async def save() -> None:
+            for feed in self.feeds.values():
+                feed.save()
+            if self.preferences != self._saved_preferences:
+                with suppress(UnibusError):  # it is logged, and alerts work without the file
+                    await self.save_preferences()
+
+        try:
+            async with aclosing(self.changes.follow()) as changes:
+                async for _ in changes:
+                    await asyncio.sleep(RETRY_INTERVAL)
+                    await save()
+        finally:
+            await save()
 
     async def _follow_events(self) -> None:
         skip = self.warnings.skip_newer_room

@@ -63,7 +63,7 @@ class Warnings:
     With `plain`, which is for hosted users, the details go to the log instead of the page.
 
     Attributes:
-        known_losses: The discontinuities that cause no warning, to which `dismiss` adds. A node reports each one for
+        known_losses: The discontinuities that were dismissed, and cause no warning. A node reports each one for
             ever, to any reader that starts before it. What a reader detects by itself always causes a warning.
     """
 
@@ -121,5 +121,7 @@ class Warnings:
     def dismiss(self, warning: str) -> None:
         """Hide a warning until its cause occurs again."""
         self.active.pop(warning, None)
-        if warning == _MISSING_TITLE:
-            self.known_losses.update(self._reported_losses)
+
+    def list_losses(self, warning: str) -> set[int]:
+        """Return the discontinuities that a warning reports, which become known when the user dismisses it."""
+        return set(self._reported_losses) if warning == _MISSING_TITLE else set()

@@ -15,6 +15,7 @@ from unibus._util.server_layout import GATEWAY_NAME
 from unibus.admin import Revocation
 from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
 from unibus.apps.ui.phones.pairing import Creation, find_hosted, hosted_profiles
+from unibus.apps.ui.preferences import Preferences
 from unibus.apps.ui.routes.fields import Address
 from unibus.apps.ui.routes.table import PUBLIC_ORIGIN, TAKE_TOKEN, Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view, draw_qr_code
@@ -123,8 +124,12 @@ async def _create_invite(call: Call, params: _NewInvite) -> DeviceTokenView:
         params.role, ttl=params.ttl, handle=params.handle, url=params.url or None, recovery_code=params.recovery_code
     )
     call.announce(_describe_invite(call, params.handle, params.rooms), Creation(kind="invite", id=token.id))
+
+    def remember_rooms(preferences: Preferences) -> None:
+        preferences.invite_rooms[token.id] = list(params.rooms)
+
     if params.rooms:
-        call.session.preferences.invite_rooms[token.id] = list(params.rooms)
+        await call.session.save_preferences(remember_rooms)
     return device_token_view(token)
 
 

@@ -8,7 +8,14 @@ from pydantic import Field
 from unibus import Position
 from unibus.apps.ui.notifications.buttons import Action, Button, press
 from unibus.apps.ui.notifications.notice import Notice
-from unibus.apps.ui.preferences import DEFAULT_BACKUP_MINUTES, MAX_BACKUP_MINUTES, MAX_SNOOZE, NotificationLevel, Snooze
+from unibus.apps.ui.preferences import (
+    DEFAULT_BACKUP_MINUTES,
+    MAX_BACKUP_MINUTES,
+    MAX_SNOOZE,
+    NotificationLevel,
+    Preferences,
+    Snooze,
+)
 from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.errors import InvalidInputError, NotFoundError
 
@@ -43,10 +50,15 @@ class _Level(Params):
 
 @routes.post("/api/rooms/{room}/notifications/set_level", Audience.PAIRED)
 async def _set_level(call: Call, params: _Level) -> None:
-    preferences = call.session.preferences
-    if preferences.level(call.room.id) not in {"all", params.level}:  # what was silenced stays so
-        preferences.notify_after[call.room.id] = call.feed.last
-    preferences.set_level(call.room.id, params.level, params.minutes)
+    room = call.room.id
+    last = call.feed.last
+
+    def change(preferences: Preferences) -> None:
+        if preferences.level(room) not in {"all", params.level}:  # what was silenced stays so
+            preferences.notify_after[room] = last
+        preferences.set_level(room, params.level, params.minutes)
+
+    await call.session.save_preferences(change)
 
 
 class _Snooze(Params):
@@ -66,4 +78,4 @@ async def _snooze(call: Call, params: _Snooze) -> None:
         snooze.handle = user.handle
     elif params.source is not None:
         raise InvalidInputError("a source can be snoozed only together with its sender")
-    call.session.preferences.set_snooze(snooze, now)
+    await call.session.save_preferences(lambda preferences: preferences.set_snooze(snooze, now))

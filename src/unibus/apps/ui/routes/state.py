@@ -8,7 +8,7 @@ from aiohttp import web
 from unibus._facade import read_token
 from unibus.admin import Revocation
 from unibus.apps._web import ServerSentEvent, stream_events
-from unibus.apps.ui.preferences import Theme
+from unibus.apps.ui.preferences import Preferences, Theme
 from unibus.apps.ui.routes.fields import Address, PastedToken
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.state import for_paired_browser
@@ -97,12 +97,18 @@ class _Theme(Params):
 
 @routes.post("/api/preferences/set_theme", Audience.PAIRED)
 async def _set_theme(call: Call, params: _Theme) -> None:
-    call.session.preferences.theme = params.theme
+    def change(preferences: Preferences) -> None:
+        preferences.theme = params.theme
+
+    await call.session.save_preferences(change)
 
 
 @routes.post("/api/preferences/dismiss_restore", Audience.PAIRED)
 async def _dismiss_restore(call: Call) -> None:
-    call.session.preferences.restored_from = None
+    def change(preferences: Preferences) -> None:
+        preferences.restored_from = None
+
+    await call.session.save_preferences(change)
 
 
 class _Verification(Params):
@@ -113,10 +119,10 @@ class _Verification(Params):
 @routes.post("/api/preferences/set_verified", Audience.ADMINISTRATOR)
 async def _set_verified(call: Call, params: _Verification) -> None:
     if params.verified:
-        call.session.preferences.verified.add(params.fingerprint)
+        await call.session.save_preferences(lambda preferences: preferences.verified.add(params.fingerprint))
         call.announce("marked a fingerprint as compared")
     else:
-        call.session.preferences.verified.discard(params.fingerprint)
+        await call.session.save_preferences(lambda preferences: preferences.verified.discard(params.fingerprint))
 
 
 class _Warning(Params):
@@ -125,4 +131,7 @@ class _Warning(Params):
 
 @routes.post("/api/warnings/dismiss", Audience.HOSTED)
 async def _dismiss_warning(call: Call, params: _Warning) -> None:
+    losses = call.session.warnings.list_losses(params.warning)
+    if losses:
+        await call.session.save_preferences(lambda preferences: preferences.known_losses.update(losses))
     call.session.warnings.dismiss(params.warning)

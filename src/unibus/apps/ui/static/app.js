@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { administrator, paired, post } from "./api.js";
 import { Chat } from "./chat/chat.js";
 import { setOnline } from "./chat/outbox.js";
-import { Empty, Header, html, Icon, isTouch, useWindowEvent, Waiting } from "./components.js";
+import { Empty, Header, html, Icon, isTouch, showFailure, useWindowEvent, Waiting } from "./components.js";
 import { useServerState } from "./connection.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
 import { capitalize, formatDateTime } from "./format.js";
@@ -31,7 +31,7 @@ const Restored = ({ from }) => html`
   <div class="banner info offer" role="status">
     <${Icon} icon="database" />
     <div class="grow">This server was restored from its backup of ${formatDateTime(from)}. Anything sent or changed after that is gone.</div>
-    <button class="quiet" onClick=${() => post("preferences/dismiss_restore")}>Dismiss</button>
+    <button class="quiet" onClick=${() => post("preferences/dismiss_restore").catch(showFailure)}>Dismiss</button>
   </div>`;
 
 const Banners = ({ state }) => html`
@@ -40,7 +40,7 @@ const Banners = ({ state }) => html`
     <div class="banner bad" role="alert" key=${warning.id}>
       <${Icon} icon="shield-alert" />
       <div class="grow"><strong>${warning.title}</strong><p>${warning.advice}</p>${warning.detail && html`<small>${capitalize(warning.detail)}</small>`}</div>
-      ${(administrator || state.session.hosted) && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id })}>Dismiss</button>`}
+      ${(administrator || state.session.hosted) && html`<button class="quiet" onClick=${() => post("warnings/dismiss", { warning: warning.id }).catch(showFailure)}>Dismiss</button>`}
     </div>`,
   )}
     ${state.restored_from && html`<${Restored} from=${state.restored_from} />`}

@@ -141,6 +141,10 @@ export function openDialog({ title, body, action, onDismiss, ...form }) {
   return finish;
 }
 
+/** Report the failure of a control that has no place for an error. */
+export const showFailure = (error) =>
+  openDialog({ title: "That did not work", body: html`<${ErrorText} error=${error} />` });
+
 /** A command to run on another machine. */
 export function Command({ label, command, ...props }) {
   const [copied, setCopied] = useState(false);

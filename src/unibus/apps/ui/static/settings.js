@@ -1,6 +1,6 @@
 // The settings dialog.
 import { administrator, paired, post, useResource } from "./api.js";
-import { html, isTouch, openDialog, Select } from "./components.js";
+import { html, isTouch, openDialog, Select, showFailure } from "./components.js";
 import { Browsers } from "./devices/phones.js";
 import { NotificationSetting } from "./notifications/settings.js";
 import { AllSnoozes } from "./notifications/snoozes.js";
@@ -35,12 +35,21 @@ function Versions({ version }) {
 
 const closeDialog = (event) => event.target.closest("dialog").close();
 
+async function setTheme({ target }) {
+  try {
+    await post("preferences/set_theme", { theme: target.value });
+  } catch (error) {
+    target.value = document.documentElement.dataset.theme ?? "system";
+    showFailure(error);
+  }
+}
+
 export const openSettings = (state) =>
   openDialog({
     title: "Settings",
     body: html`
     <${Select} label="Theme" initial=${state.theme} options=${{ system: "Match the system", light: "Light", dark: "Dark" }}
-      onChange=${(event) => post("preferences/set_theme", { theme: event.target.value })} />
+      onChange=${setTheme} />
     <${NotificationSetting} />
     ${paired && html`<p><a href="#/phone-check" onClick=${closeDialog}>Phone check</a>: see whether alerts arrive while this device is locked.</p>`}
     <${AllSnoozes} rooms=${state.rooms} />

@@ -2,7 +2,7 @@
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import { post, useResource } from "../api.js";
-import { html, Icon } from "../components.js";
+import { html, Icon, showFailure } from "../components.js";
 import { formatDateTime } from "../format.js";
 
 const RevokedDevices = createContext({});
@@ -23,7 +23,7 @@ export const DeviceNotice = ({ device }) => html`
       <strong>${describeAddition(device)}</strong>
       <p>By ${device.added_by}, ${formatDateTime(device.added_at)}. ${adviceFor(device)} <a href="#/devices">Show devices</a></p>
     </div>
-    <button class="quiet" onClick=${() => post("devices/confirm", { id: device.id })}>That was me</button>
+    <button class="quiet" onClick=${() => post("devices/confirm", { id: device.id }).catch(showFailure)}>That was me</button>
   </div>`;
 
 /** Messages are cached, and their device can be revoked later, so they cannot carry this themselves. */

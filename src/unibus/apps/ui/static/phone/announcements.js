@@ -1,6 +1,6 @@
 // Says what the user's other browsers have done. Each browser dismisses that for itself, so a thief cannot hide it.
 import { post, useResource } from "../api.js";
-import { html, Icon, openDialog } from "../components.js";
+import { html, Icon, openDialog, showFailure } from "../components.js";
 import { Browsers } from "../devices/phones.js";
 import { formatDateTime } from "../format.js";
 
@@ -9,7 +9,7 @@ const List = ({ items }) => html`
 
 export function Announcements({ state }) {
   const { data: items = [] } = useResource("announcements", state.announcements);
-  const dismiss = () => post("announcements/dismiss", { ids: items.map((item) => item.id) });
+  const dismiss = () => post("announcements/dismiss", { ids: items.map((item) => item.id) }).catch(showFailure);
   const review = () =>
     openDialog({
       title: "Was this you?",

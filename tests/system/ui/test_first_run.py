@@ -73,9 +73,13 @@ async def set_up(page: Page) -> str:
     await page.emulate_media(media="print", color_scheme="dark")
     await expect(page.get_by_role("button")).to_have_count(0)
     await page.emulate_media(media="screen", color_scheme="light")
-    async with page.expect_download() as download:
-        await press(page, "Download")
-    sheet = Path(await (await download.value).path()).read_text()  # noqa: ASYNC240 - a few lines
+    await expect(page.get_by_role("button")).to_have_text(["Print", "Copy", "I have kept it"])
+    await see(page, "With the code alone, anyone can become")
+    await page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    await press(page, "Copy")
+    await see(page, "Copied")
+    sheet = await page.evaluate("navigator.clipboard.readText()")
+    await page.context.clear_permissions()
     assert page.url.partition("/#")[0] in sheet
     code: str = re.findall(r"Recovery code: +(\S+)", sheet)[0]
     await press(page, "I have kept it")

@@ -158,16 +158,12 @@ export function Command({ label, command, ...props }) {
 export const Groups = ({ groups }) =>
   html`<div class="groups">${groups.map((group) => html`<span>${group} </span>`)}</div>`;
 
-export function downloadBlob(blob, name) {
-  const href = URL.createObjectURL(blob);
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  URL.revokeObjectURL(href);
-}
-
 /** Download the API's `path` into a file. */
 export async function saveFile(path, name) {
   const response = await request(path);
-  downloadBlob(await response.blob(), name);
+  const href = URL.createObjectURL(await response.blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
 }
 
 export const confirmDanger = (title, text, submit, action) =>

@@ -1,12 +1,13 @@
 // A server's first run: a name, the sheet to keep, and the proof of it. See first_run/steps.py.
 import { useEffect, useState } from "preact/hooks";
 import { enter, fetchApi } from "../api.js";
-import { downloadBlob, ErrorText, Field, Form, Groups, html, Icon, Loading, NameField } from "../components.js";
+import { ErrorText, Field, Form, Groups, html, Icon, Loading, NameField } from "../components.js";
 import { keepFirstSource } from "./start.js";
 
 const SHEET_USE =
   "The recovery code opens your backups, and gets your account back if this server is lost or stolen. " +
-  "Whoever has it can do the same, so keep it away from the server. Nobody can show it again.";
+  "With the code alone, anyone can become this server’s admin, read your rooms and lock you out. " +
+  "Nobody can show it again.";
 const RESTORE = "unibus service restore BACKUPS";
 
 const sheetText = ({
@@ -45,8 +46,15 @@ const Name = ({ handle, onSubmit }) => html`
   <//>`;
 
 function Sheet({ sheet, onKept }) {
-  const download = () =>
-    downloadBlob(new Blob([sheetText(sheet)], { type: "text/plain" }), "unibus-recovery-sheet.txt");
+  const [{ copied, error }, setStatus] = useState({});
+  async function copy() {
+    try {
+      await navigator.clipboard.writeText(sheetText(sheet));
+      setStatus({ copied: true });
+    } catch {
+      setStatus({ error: { message: "this browser did not allow copying: select the sheet’s text, or print it" } });
+    }
+  }
   return html`
     <${Step} number="2" title="Keep this sheet" />
     <section class="sheet" aria-label="Recovery sheet">
@@ -58,9 +66,11 @@ function Sheet({ sheet, onKept }) {
       <small>To restore, run <code>${RESTORE}</code> on a new server.</small>
       <small>For commands, the bus is at ${sheet.address}/bus. Its id is not secret: <span class="mono address">${sheet.bus}</span></small>
     </section>
+    <p class="notice warn">Print it on paper, or copy it to a password manager. Do not save it as a file on this device or the server.</p>
+    <${ErrorText} error=${error} />
     <div class="form-actions">
       <button class="quiet" onClick=${() => print()}><${Icon} icon="file" />Print</button>
-      <button class="quiet" onClick=${download}><${Icon} icon="download" />Download</button>
+      <button class="quiet" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>
     </div>
     <div class="form-actions"><button onClick=${onKept}>I have kept it</button></div>`;
 }

@@ -8,7 +8,7 @@ import io
 import os
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -46,12 +46,17 @@ def mount_prefix(mount_point: Path, size: int) -> tuple[str, ...]:
     return "unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"
 
 
-@asynccontextmanager
-async def on_small_disk(data_dir: Path, mount_point: Path, size: int, *flags: str) -> AsyncIterator[Daemon]:
+def on_small_disk(data_dir: Path, mount_point: Path, size: int, *flags: str) -> AbstractAsyncContextManager[Daemon]:
     """Run a daemon with a tmpfs of `size` bytes at `mount_point`."""
+    return run_with_prefix(mount_prefix(mount_point, size), data_dir, *flags)
+
+
+@asynccontextmanager
+async def run_with_prefix(prefix: tuple[str, ...], data_dir: Path, *flags: str) -> AsyncIterator[Daemon]:
+    """Run a daemon as the arguments of the command `prefix`."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("UNIBUS_")}
     process = await asyncio.create_subprocess_exec(
-        *mount_prefix(mount_point, size),
+        *prefix,
         *(sys.executable, "-m", "unibus.server.daemon", "--data-dir", str(data_dir)),
         *("--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0", *flags),
         stdin=asyncio.subprocess.DEVNULL,

@@ -17,6 +17,7 @@ from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable
 from unibus.server.services.interfaces import Capacity, StreamState
+from unibus.server.services.limits.reserve import measure_space
 
 
 class StreamAdmin:
@@ -61,7 +62,15 @@ class StreamAdmin:
         return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
 
     async def capacity(self) -> Capacity:
-        """Return the room for an import."""
+        """Return the room for an import, within the storage limit and the free space of this node's disk."""
+        limit = await self._capacity_within_limit()
+        disk = None if self._options.external else measure_space(self._options.store_dir)
+        if disk is None:
+            return limit
+        free = max(0, int(disk.available()))
+        return Capacity(limit.messages, limit.blobs, min(limit.total, free))
+
+    async def _capacity_within_limit(self) -> Capacity:
         session = self._supervisor.running()
         if session.limits is not None:
             limits = await session.limits.refresh()

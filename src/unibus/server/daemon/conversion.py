@@ -55,7 +55,7 @@ from unibus.server.services.interfaces import MessageExporter
 
 _LOOPBACK = "127.0.0.1"
 _POLL_INTERVAL = 0.1
-_IN_PLACE_SPACE_HINT = "free up disk space; a tenth of the disk must stay free, and more is reserved for records"
+_IN_PLACE_SPACE_HINT = "free up disk space; a tenth of the disk is left to other data, and more is reserved for records"
 _EXTERNAL_SPACE_HINT = "free up disk space there, or raise its max_file_store"
 
 

@@ -2,12 +2,14 @@
 
 A user is stopped when their usage equals the free space, so they can take at most half of what was left. Each node
 counts what its ingest service has stored since nats-server started, and decides independently. No frame is deleted.
+The rule applies both to the space below the storage limit and to the free space of the disk.
 
 Fixed quotas would block users while space is plentiful. Reading the sizes back from the stream would give all nodes the
 same count, but would load a disk that is nearly full.
 """
 
 import asyncio
+import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -19,7 +21,9 @@ from unibus.errors import ForbiddenError, QuotaExceededError, UnibusError, Unkno
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.connections.traffic import POLL_INTERVAL
 from unibus.server.broker.context import SessionContext
+from unibus.server.broker.stream.disk import FREE_SPACE_DIVISOR, MIN_STORE_BYTES
 from unibus.server.broker.system_connections import SystemConnections
+from unibus.server.services.limits.reserve import Space
 
 QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
 LOW_SPACE_DIVISOR = 10
@@ -28,6 +32,7 @@ LOW_SPACE_BYTES = 1 << 30
 """Space is also low below this many free bytes, which one user can send in four seconds. At most half the capacity."""
 _QUIET_DELAY, _MAX_IDLE_DELAY = 4.0, 60.0
 """Extra seconds between polls while this node stores no frames and nobody is over quota, and while no node does."""
+_MIN_POLL_BYTES = 1 << 20
 _DAY = 86_400
 USAGE_WINDOW = 7 * _DAY
 """Seconds for which a frame counts, at most."""
@@ -82,7 +87,9 @@ def low_space_threshold(capacity: int) -> int:
     return min(max(capacity // LOW_SPACE_DIVISOR, LOW_SPACE_BYTES), capacity // 2)
 
 
-def users_over_quota(usage: Mapping[str, int], free: int, capacity: int, previous: Collection[str]) -> frozenset[str]:
+def users_over_quota(
+    usage: Mapping[str, int], free: int, capacity: int, previous: Collection[str], margin: int = 0
+) -> frozenset[str]:
     """Return the users who may store no more. Users with little usage are exempt, even if no space is free.
 
     Args:
@@ -90,13 +97,28 @@ def users_over_quota(usage: Mapping[str, int], free: int, capacity: int, previou
         free: Bytes still available.
         capacity: Bytes available in total.
         previous: The last result. These users need 25% more free space to be released, which prevents flapping.
+        margin: Bytes by which space counts as low earlier.
     """
     threshold = low_space_threshold(capacity)
     return frozenset(
         user
         for user, size in usage.items()
-        if size > max(free, threshold // 10) and free < threshold + (threshold // 4 if user in previous else 0)
+        if size > max(free, threshold // 10) and free - margin < threshold + (threshold // 4 if user in previous else 0)
     )
+
+
+def users_over_disk_quota(
+    usage: Mapping[str, int], stored: int, disk: Space, previous: Collection[str]
+) -> frozenset[str]:
+    """Apply `users_over_quota` to the free space of a disk on which messages take `stored` bytes.
+
+    Heavy users must leave the disk's last tenth, or their blobs could fill what their messages have left. Other users
+    may use that tenth.
+    """
+    free = int(disk.available())
+    capacity = max(stored + free, MIN_STORE_BYTES)
+    margin = (disk.size or 0) // FREE_SPACE_DIVISOR
+    return users_over_quota(usage, free, capacity, previous, margin)
 
 
 class MessageQuota:
@@ -113,12 +135,17 @@ class MessageQuota:
         self._log = context.log
         self._usage = SenderUsage()
         self._new_frames = asyncio.Event()
+        self._poll_due = asyncio.Event()
+        self._bytes_until_poll = math.inf
         self.exceeded: Mapping[str, QuotaExceededError] = {}
 
     def count(self, user: str, room: str, size: int) -> None:
         """Count a newly stored frame of `size` bytes."""
         self._usage.add(user, room, size, self._context.clock())
         self._new_frames.set()
+        self._bytes_until_poll -= size
+        if self._bytes_until_poll <= 0:
+            self._poll_due.set()
 
     async def run(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
         """Run until cancelled. `wait_active` waits up to a number of seconds while the cluster is idle."""
@@ -129,11 +156,13 @@ class MessageQuota:
 
         while True:
             self._new_frames.clear()
+            self._poll_due.clear()
+            self._bytes_until_poll = self._measure_poll_bytes()
             try:
                 await self._poll()
             except (UnibusError, nats.errors.Error, TimeoutError, OSError) as error:
                 self._log.debug("cannot check the message quota", reason=str(error))
-            await asyncio.sleep(POLL_INTERVAL)
+            await wait_first(self._poll_due.wait(), asyncio.sleep(POLL_INTERVAL))
             if not self.exceeded:
                 await wait_first(self._new_frames.wait(), wait_quiet())
 
@@ -141,6 +170,8 @@ class MessageQuota:
         self._usage.expire(self._context.clock())
         if not self.exceeded and not self._usage.sent_bytes():
             return
+        if not self._context.reserve.fits():
+            return  # every frame is refused, and another program may be to blame
         info = await self._conns.js.stream_info(STREAM)
         if info is None:
             return
@@ -148,13 +179,33 @@ class MessageQuota:
         capacity = max_bytes if max_bytes > 0 else self._capacity
         if capacity <= 0:
             return  # an external server without a limit
-        free = capacity - info.state.bytes
-        heavy_users = users_over_quota(self._usage.sent_bytes(), free, capacity, self.exceeded)
+        stored = info.state.bytes
+        disk = self._measure_disk()
+
+        def select_users(usage: Mapping[str, int]) -> frozenset[str]:
+            users = users_over_quota(usage, capacity - stored, capacity, self.exceeded)
+            if disk is not None:
+                users |= users_over_disk_quota(usage, stored, disk, self.exceeded)
+            return users
+
+        heavy_users = select_users(self._usage.sent_bytes())
         usage = {user: await self._fetch_usage(user) for user in heavy_users}
-        users = users_over_quota(usage, free, capacity, self.exceeded)
+        users = select_users(usage)
+        free = capacity - stored
+        if disk is not None:
+            free = min(free, int(disk.available()))
         await self._update(
             {user: _quota_error(usage[user], free) for user in users if await self._is_active_user(user)}
         )
+
+    def _measure_disk(self) -> Space | None:
+        options = self._context.options
+        return None if options.external else self._context.reserve.store_space(options.store_dir)
+
+    def _measure_poll_bytes(self) -> float:
+        """Return the stored bytes after which to poll early, because one second of frames could fill the disk."""
+        disk = self._measure_disk()
+        return math.inf if disk is None else max(disk.available() / 8, _MIN_POLL_BYTES)
 
     async def _fetch_usage(self, user: str) -> int:
         """Return the user's usage without deleted frames. nats-server counts frames per subject, but not bytes."""

@@ -166,7 +166,8 @@ class IngestService:
     def _enqueue(self, frame: PendingFrame) -> Rejection | None:
         if rejection := admission.check_frame(frame.room, len(frame.data), self._context.options.max_payload):
             return rejection
-        if self._quota is not None and (error := self._quota.exceeded.get(frame.user)):
+        error = self._quota.exceeded.get(frame.user) if self._quota is not None else None
+        if error and self._context.reserve.fits():  # below the reserve, every sender gets the reserve's error
             return admission.over_quota(error)
         if self._enforced and (rejection := self._limits.acquire(frame.user, len(frame.data), frame.received_at)):
             return rejection

@@ -59,7 +59,7 @@ class BrokerOptions:
         cluster: None for a single node.
         external: If set, no nats-server is started and the options for an embedded one are ignored.
         connections: The maximum number of concurrent connections.
-        max_store: The storage limit in bytes; None to leave a tenth of the disk free.
+        max_store: The storage limit in bytes; None for nine tenths of the disk's size.
         operators: The public nkeys that may use stock NATS tools.
         records: Whether JetStream stores the records too. If so, `stream.limits` enforces `max_store`.
         blob_percent: With `records`, the share of blobs in the space for messages and blobs.

@@ -1,7 +1,8 @@
 """The disk that messages share with records and blobs: their storage limit, and whether it is full.
 
 nats-server's default limit is three quarters of the space free at startup, which after a restart can be less than it
-already stores.
+already stores. Our limit depends only on the disk's size, because it lasts until the next restart. The message quota
+and the reserve follow the free space.
 """
 
 import contextlib
@@ -12,7 +13,7 @@ from pathlib import Path
 from unibus._errors import describe_os_error
 
 FREE_SPACE_DIVISOR = 10
-"""A tenth of the disk stays free."""
+"""The store leaves a tenth of the disk to other data."""
 MIN_STORE_BYTES = 64 << 20
 MIN_FREE_BYTES = 16 * 2**20
 """Free bytes below which the disk counts as full: enough for some of the largest frames."""
@@ -31,9 +32,9 @@ def describe_space_problem(directory: Path) -> str:
     return f"the disk for messages has {free >> 20} MiB left: free up disk space" if free < MIN_FREE_BYTES else ""
 
 
-def store_limit(total: int, free: int, used: int) -> int:
-    """Return the limit for a disk with `total` and `free` bytes, on which messages take `used` bytes."""
-    return max(MIN_STORE_BYTES, used + free - total // FREE_SPACE_DIVISOR)
+def store_limit(total: int) -> int:
+    """Return the limit for a disk of `total` bytes."""
+    return max(MIN_STORE_BYTES, total - total // FREE_SPACE_DIVISOR)
 
 
 def measure_limit(directory: Path) -> int:
@@ -42,8 +43,7 @@ def measure_limit(directory: Path) -> int:
     Raises:
         OSError: The directory cannot be read.
     """
-    disk = shutil.disk_usage(directory)
-    return store_limit(disk.total, disk.free, disk_usage(directory))
+    return store_limit(shutil.disk_usage(directory).total)
 
 
 def disk_usage(directory: Path) -> int:

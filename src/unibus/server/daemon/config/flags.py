@@ -125,7 +125,7 @@ class EmbeddedNatsFlags(_Section):
     nats_bind: Annotated[str, Flag("Listen address of the NATS data plane.", metavar="HOST:PORT")] = "0.0.0.0:4250"
     nats_server: Annotated[Path | None, Flag("Run this nats-server binary instead of the bundled one.", _PATH)] = None
     nats_max_store: Annotated[
-        str | None, Flag("Storage limit of nats-server.", metavar="SIZE", show_default="leave 10% of the disk free")
+        str | None, Flag("Storage limit of nats-server.", metavar="SIZE", show_default="90% of the disk's size")
     ] = None
     nats_blob_percent: Annotated[
         int, Flag("With --store kv, the share of blobs in the space for messages and blobs.", click.IntRange(1, 99))

@@ -81,7 +81,7 @@ class SpaceReserve:
 
     def measure(self) -> Space | None:
         """Return the space on this node's fullest disk, or None if it is unknown."""
-        space = min(filter(None, map(_measure, self._directories)), key=Space.available, default=None)
+        space = min(filter(None, map(measure_space, self._directories)), key=Space.available, default=None)
         if (elapsed := time.monotonic() - self._sampled_at) >= _SAMPLE_INTERVAL:
             self._sampled_at, self._peers = time.monotonic(), self._get_peers()
             self._admitted.extend([0] * int(min(elapsed, _WINDOW) / _SAMPLE_INTERVAL))
@@ -121,7 +121,7 @@ class SpaceReserve:
 
     def check_local(self, size: int) -> None:
         """Raise `QuotaExceededError` unless temporary copies of `size` bytes fit in this node's data directory."""
-        space = _measure(self._directories[0]) if self._directories else None
+        space = measure_space(self._directories[0]) if self._directories else None
         if space and size > space.available():
             raise QuotaExceededError(
                 f"the node needs {format_size(size + space.reserve)} of free disk space to copy its data, "
@@ -139,16 +139,25 @@ class SpaceReserve:
                 )
         return None
 
+    def store_space(self, directory: Path) -> Space | None:
+        """Return the space for data in `directory`: in a cluster, the space that a majority of nodes has."""
+        self.measure()  # samples the peers
+        return self._majority_space(measure_space(directory))
+
     def _limiting_space(self) -> Space | None:
-        if (own := self.measure()) is None:
+        return self._majority_space(self.measure())
+
+    def _majority_space(self, own: Space | None) -> Space | None:
+        if own is None:
             return None
         peers, spare = self._peers
         written = sum(self._admitted) * _COPIES  # which the peers may not have announced yet
-        spaces = [own, *(Space(max(0, peer.free - written), peer.reserve) for peer in peers)]
+        spaces = [own, *(Space(max(0, peer.free - written), peer.reserve, peer.size) for peer in peers)]
         return sorted(spaces, key=Space.available)[min(max(spare, 0), len(peers))]
 
 
-def _measure(directory: Path) -> Space | None:
+def measure_space(directory: Path) -> Space | None:
+    """Return the space on the disk under `directory`, or None if it is unknown."""
     try:
         disk = shutil.disk_usage(directory)
     except OSError:  # not created yet, or broken, which the store reports

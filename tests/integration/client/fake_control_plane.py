@@ -32,6 +32,8 @@ class FakeControlPlane:
         self.url = ""
         self.nats_port = 1
         self.nats_tls = False
+        self.public_url: str | None = None
+        self.nodes: list[str] = []
         self.page_size = 500
         self.handlers: dict[str, Handler] = {}
         self.upload_handler: Handler | None = None  # upload paths are random, so they cannot be listed in `handlers`
@@ -69,6 +71,8 @@ class FakeControlPlane:
                 nats_port=self.nats_port,
                 nats_tls=self.nats_tls,
                 nats_private=True,
+                public_url=self.public_url,
+                nodes=self.nodes,
             )
         )
 

@@ -115,23 +115,26 @@ def test_update_keeps_current_and_drops_unlisted() -> None:
     assert (nodes.current, nodes.can_fail_over) == (A, False)
 
 
-def test_peers_come_only_from_a_configured_node() -> None:
+def test_configured_node_has_the_last_word_on_peers() -> None:
     urls = ["https://a.example", "https://b.example"]
     a, b = map(parse_url, urls)
     nodes = NodePool([a])
-    nodes.record_peers(a, "https://a.example:443", [*urls, "http://c.example", "https://127.0.0.1"])
-    nodes.record_peers(b, urls[1], ["https://evil.example"])
+    nodes.record_peers(b, ["https://evil.example"])
+    nodes.record_peers(a, [*urls, "http://c.example", "https://127.0.0.1"])
     assert nodes.peers == {urls[0]: [urls[1]]}
 
     later, elsewhere = NodePool([a]), NodePool([parse_url("https://new.example")])
     for pool in (later, elsewhere):
         pool.restore_peers(nodes.peers)
     assert (list(later), len(elsewhere)) == ([a, b], 1)
-    later.record_peers(a, urls[0], [])
+    later.record_peers(a, [])
     assert later.fallback == ()
 
 
-def test_nodes_behind_a_proxy_are_not_remembered() -> None:
-    nodes = NodePool([parse_url("https://proxy.example")])
-    nodes.record_peers(nodes.current, "https://10.0.0.1:8470", ["https://10.0.0.1:8470", "https://10.0.0.2:8470"])
-    assert nodes.fallback == ()
+def test_peer_cannot_empty_or_weaken_the_list() -> None:
+    nodes = NodePool([parse_url("https://a.example")])
+    nodes.restore_peers({"https://a.example": ["https://b.example", "https://c.example"]})
+    nodes.record_peers(parse_url("https://b.example"), [])
+    assert nodes.fallback == ("https://b.example", "https://c.example")
+    nodes.record_peers(parse_url("https://b.example"), ["https://d.example", "http://e.example", "https://127.0.0.1"])
+    assert nodes.fallback == ("https://d.example", "https://b.example")

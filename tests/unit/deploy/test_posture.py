@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row
+from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row, select_learned
 from unibus.model.api.health import Health
 
 HEALTHY: dict[str, Any] = {
@@ -107,3 +107,15 @@ def test_missing_fields_are_faults() -> None:
     messages = find_faults([NodeReport("https://a:8470", Health(status="ok"))])
     assert len(messages) == 3
     assert format_row(NodeReport("https://a:8470", Health(status="ok")))[1:4] == ("ok", "unknown", "no")
+
+
+def test_node_that_a_profile_knows_by_another_name_is_listed_once() -> None:
+    alias = NodeReport("https://bus.example:8470", node("a").health)
+    dead = NodeReport("https://c:8470", None, "no answer")
+    assert select_learned([alias], [node("a"), node("b"), dead]) == [node("b"), dead]
+
+
+def test_nodes_behind_a_proxy_are_left_out_while_the_cluster_is_healthy() -> None:
+    hidden = [NodeReport(f"https://{name}:8470", None, "no answer") for name in "abc"]
+    assert select_learned([node("a")], hidden) == []
+    assert select_learned([node("a", status="degraded")], hidden) == hidden

@@ -1,6 +1,7 @@
 """The `unibus cluster` command group, with the commands that check and reconfigure a running cluster."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -14,6 +15,9 @@ from unibus.cli.cluster.local import local
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
 from unibus.cli.output import examples, format_table, print_json, print_line, print_note, repeat_in_advice, sanitize
 from unibus.errors import InvalidInputError
+
+if TYPE_CHECKING:
+    from unibus.deploy.hosts.posture import NodeReport
 
 # Click's own `deprecated` would print a line that is not JSON with --json.
 _DEPRECATED = {"local", "demo"}
@@ -108,6 +112,7 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
         return await asyncio.gather(*(probe(url) for url in urls))
 
     reports = run(probe_all(_resolve_urls(nodes or tuple(_facade.known_node_urls(cli.profile)))))
+    reports = reports if nodes else _select_for_profile(cli, reports)
     problems = find_faults(reports)
     availability_problem = find_availability_problem(reports)
     if require_ha and availability_problem:
@@ -130,6 +135,19 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], req
         for fault in problems:
             print_note(sanitize(fault))
     context.exit(1 if problems else 0)
+
+
+def _select_for_profile(cli: CliContext, reports: "list[NodeReport]") -> "list[NodeReport]":
+    """Return the reports to show, given those of the profile's own nodes followed by those of the learned nodes."""
+    from unibus.client._http.nodes import parse_urls
+    from unibus.deploy.hosts.posture import select_learned
+
+    count = len(parse_urls(cli.url))
+    configured = reports[:count]
+    learned = select_learned(configured, reports[count:])
+    if any(node.is_ok for node in learned) and not all(node.health for node in configured):
+        print_note("if your profile names a node that was replaced, run unibus profile save --url URL")
+    return configured + learned
 
 
 def _resolve_urls(nodes: tuple[str, ...]) -> list[str]:

@@ -146,7 +146,8 @@ class ControlApi:
         node, view = await self._with_failover(attempt)
         if view.bus is not None:
             self._bus_by_node[node] = view.bus
-            self.nodes.record_peers(node, view.public_url, view.nodes)
+            if self.bus in {None, view.bus}:
+                self.nodes.record_peers(node, view.nodes)
         self.nodes.update(view.nodes)
         self.public_url = None if view.nodes else view.public_url
         return node, view

@@ -3,8 +3,8 @@
 A failed node moves to the end, so a client stays with one that works. Nodes that the server advertises must not weaken
 security: they come after the configured nodes, must use the same scheme, and may be local only if a configured node is.
 
-Across runs, a client remembers only the *peers* that a configured node names, and asks that node first. So no server
-can keep a client from its configured nodes, or stay in the list once they no longer name it.
+Across runs, a client remembers the *peers* that the last responding node named, and asks its configured nodes first. So
+no server can keep a client from a working configured node, or stay in the list once that node no longer names it.
 """
 
 import re
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from yarl import URL
 
 from unibus._remedies import Advice, Remedy
-from unibus._util.addresses import BASE_PATH, is_local, try_parse_base_url, try_parse_url
+from unibus._util.addresses import BASE_PATH, is_local, try_parse_base_url
 from unibus.errors import InvalidInputError
 
 MAX_NODES = 16
@@ -128,16 +128,21 @@ class NodePool:
         nodes = merge_nodes(self.configured, advertised)
         self._order = [*(url for url in self._order if url in nodes), *(url for url in nodes if url not in self._order)]
 
-    def record_peers(self, node: URL, public_url: str | None, advertised: Iterable[object]) -> None:
-        """Note the nodes that `node` advertises, unless it is a proxy: the nodes behind one may be out of reach."""
-        if node in self.configured:
-            own_url = try_parse_url(public_url or "")
-            is_node = own_url is not None and format_url(own_url) == format_url(node)
-            peers = merge_nodes([node], advertised if is_node else ())[1:]
-            self.peers[format_url(node)] = [format_url(url) for url in peers]
+    def record_peers(self, node: URL, advertised: Sequence[object]) -> None:
+        """Replace the peers with those that `node` advertises. The caller has checked that `node` serves this bus.
+
+        Any node's list counts, because a configured node may be gone for good.
+        """
+        if node not in self.configured:
+            if not advertised:
+                return  # the node has not heard from its cluster yet
+            advertised = [*advertised, format_url(node)]  # a draining node leaves itself out
+        for configured in self.configured:
+            peers = merge_nodes([configured], advertised)[1:]
+            self.peers[format_url(configured)] = [format_url(url) for url in peers]
 
     def restore_peers(self, peers: Mapping[str, list[str]]) -> None:
-        """Add the peers that the configured nodes named earlier."""
+        """Add the peers that were recorded for the configured nodes."""
         self.peers = {url: peers[url] for url in map(format_url, self.configured) if url in peers}
         self.update(self.fallback)
 

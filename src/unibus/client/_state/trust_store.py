@@ -218,11 +218,11 @@ class TrustStore:
 
     @property
     def peers(self) -> dict[str, list[str]]:
-        """By node URL: the other nodes that it last named."""
+        """By node URL: the other nodes of its cluster."""
         return {url: peers for url, (_, peers) in self._peers.items()}
 
     def record_peers(self, peers: Mapping[str, list[str]], now: float) -> None:
-        """Record the other nodes that each node URL has named, at `now` (Unix seconds)."""
+        """Record the other nodes of each node URL's cluster, at `now` (Unix seconds)."""
         for url, urls in peers.items():
             recorded_at, recorded = self._peers.get(url, (0, []))
             if urls != recorded:

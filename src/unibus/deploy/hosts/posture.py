@@ -34,6 +34,11 @@ class NodeReport:
         """The node's name, or its URL if it is unreachable."""
         return self.health.node if self.health and self.health.node else self.url
 
+    @property
+    def is_ok(self) -> bool:
+        """Whether the node responded, and is healthy."""
+        return self.health is not None and self.health.status == "ok"
+
 
 def format_row(report: NodeReport) -> tuple[str, ...]:
     """Return a node's table cells, in the order of `HEADER`."""
@@ -54,6 +59,17 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
         _format_value(health.store.lag),
         health.full_version,
     )
+
+
+def select_learned(configured: Sequence[NodeReport], learned: Sequence[NodeReport]) -> list[NodeReport]:
+    """Return the reports from advertised addresses that add to those from a profile's own addresses.
+
+    A profile may know a node by another name, or through a proxy behind which no node can be reached directly.
+    """
+    if all(node.is_ok for node in configured) and not any(node.health for node in learned):
+        return []
+    names = {node.name for node in configured}
+    return [node for node in learned if node.name not in names]
 
 
 def find_faults(nodes: Sequence[NodeReport]) -> list[str]:

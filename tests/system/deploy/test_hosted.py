@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
 TEXT = (ROOT / "docs/how-to/services.md").read_text()
 RESET = "unibus --profile host ui hosted reset gran"
-ACCEPT = "unibus --profile host rollback accept"
+ACCEPT = "unibus rollback accept"
 TIMEOUT = 180  # seconds; a restored node refuses requests for a minute
 
 
@@ -66,9 +66,9 @@ def upgrade(server: Server) -> None:
 
 def restore(server: Server) -> None:
     server.as_alice(" && ".join([f"cd {RELEASES}", *BACKUPS["Restore a node"]]))
-    wait_until(lambda: "accepted" in server.as_alice("unibus rollback accept --yes || true"), "the node", TIMEOUT)
     assert ACCEPT in TEXT
-    assert "room family" in server.as_alice(f"{ACCEPT} --yes")
+    wait_until(lambda: "room family" in server.as_alice(f"{ACCEPT} --yes || true"), "the node", TIMEOUT)
+    assert "nothing was rolled back" in server.as_alice("unibus --profile host rollback accept")
 
 
 async def test_reboot_upgrade_and_restore_need_nothing_from_a_hosted_user(

@@ -219,3 +219,32 @@ async def test_server_beside_a_cluster_moves_to_another_host(tmp_path: Path) -> 
         secrets = await asyncio.to_thread(set_up, invite.text)
         await cluster["n1"].kill()
         await asyncio.to_thread(move, *secrets)
+
+
+def test_one_command_accepts_a_rollback_for_the_whole_server(tmp_path: Path) -> None:
+    server = Server(tmp_path / "home")
+    token = server.create_bus()
+    shell = server.shell
+    shutil.copytree(server.layout.data_dir, tmp_path / "snapshot")
+    with server.running():
+        server.wait_healthy(*PARTS)
+        invite = shell.run("user", "invite", "--handle", "late").out.split()[-1]
+        assert shell.run("--profile", "late", "join", invite).status == 0
+        shell.run_ok("profile", "use", "default")
+        shell.run_ok("room", "rotate", "ops")
+        shell.run_ok("--profile", "gateway", "send", "ops", "lost")
+    shutil.rmtree(server.layout.data_dir)
+    shutil.copytree(tmp_path / "snapshot", server.layout.data_dir)
+    profiles = shell.home / ".config/unibus/profiles"
+    elsewhere = json.loads((profiles / "gateway.json").read_text()) | {"bus": "A" * 43, "identity": "/missing.nk"}
+    (profiles / "elsewhere.json").write_text(json.dumps(elsewhere))
+
+    with server.running():
+        wait_until(lambda: "unibus rollback accept" in server.log, lambda: server.log)
+        assert server.request("POST", "/ops", "refused", Authorization=f"Bearer {token}").status != 200
+        result = shell.run("rollback", "accept", "--yes")
+        assert result.status == 0, result.err
+        assert "joined after the backup" in result.err
+        assert "nothing was rolled back" in shell.run("--profile", "gateway", "rollback", "accept").out
+        publish(server, token, "after the restore")
+        server.wait_healthy(*PARTS)

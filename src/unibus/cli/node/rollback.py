@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ from unibus.cli.start import exit_on_interrupt
 from unibus.errors import InvalidInputError, UnibusError, UnknownUserError
 
 if TYPE_CHECKING:
+    from unibus import Profile
     from unibus.profiles import RolledBackLog, UndoneChange
 
 
@@ -33,38 +35,63 @@ def accept(cli: CliContext, *, yes: bool) -> None:
     """Show what the server has lost, and trust it again if you confirm.
 
     A malicious server can fake a restore to undo a removal, so first ask the operator over another channel. Run this
-    once for each identity. Its running programs continue without a restart. The restored rooms that you can write to
+    once on each machine. Running programs continue without a restart. The restored rooms that you can write to
     get new keys, unless someone who is listed as having regained access would get them.
 
-    It also covers the users that this profile hosts.
+    It covers every saved profile for the same bus, such as a server's gateway, and the users that those profiles host.
+    With --identity or --state, it covers only that identity and the users that it hosts.
     """
-    from unibus.apps.ui.phones.pairing import hosted_profiles
-
     confirm = _Confirmation(cli, yes=yes)
-    failure = None
+    failures: list[UnibusError] = []
     accepted = run(unibus.profiles.accept_rollback(confirm, cli.profile, timeout=cli.timeout))
-    for profile in hosted_profiles(cli.profile):
-        try:
+    for profile in _find_other_identities(cli, failures):
+        with _skip_on_error(str(profile.identity), failures):
             accepted += run(unibus.profiles.accept_rollback(confirm, profile, timeout=cli.timeout))
-        except UnknownUserError:
-            print_note(f"skipped {profile.identity}: that user was revoked, has moved out, or joined after the backup")
-        except UnibusError as error:  # one damaged file must not keep the others waiting
-            print_note(f"skipped {profile.identity}: {error.message}")
-            failure = error
     result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or confirm.shown]}
     if confirm.declined:
         cli.print_result(result)
         raise InvalidInputError("the rollback was not accepted; confirm it on a terminal, or pass --yes")
     if accepted:
         cli.print_result(result, "accepted the rollback", *dict.fromkeys(_format_rotations(accepted)))
-    elif not failure:
+    elif not failures:
         cli.print_result(result, "nothing was rolled back")
-    if failure:
-        raise failure
+    if failures:
+        raise failures[-1]
+
+
+def _find_other_identities(cli: CliContext, failures: list[UnibusError]) -> "list[Profile]":
+    """Return the identities to cover besides `cli.profile`. Options such as --url apply to them too."""
+    from unibus.apps.ui.phones.pairing import hosted_profiles
+
+    identities = hosted_profiles(cli.profile)
+    bus = cli.profile.bus or cli.profile.pinned_bus()
+    if bus is None or cli.overrides["identity"] or cli.overrides["state"]:
+        return identities
+    saved = []
+    with _skip_on_error("the other profiles", failures):
+        saved = unibus.profiles.list_profiles()
+    for profile in saved:
+        with _skip_on_error(f"the profile {profile.name}", failures):
+            if profile.state_path != cli.profile.state_path and (profile.bus or profile.pinned_bus()) == bus:
+                resolved = unibus.profiles.resolve_profile(profile.name, **cli.overrides)
+                identities += [resolved, *hosted_profiles(resolved)]
+    return identities
+
+
+@contextmanager
+def _skip_on_error(name: str, failures: list[UnibusError]) -> Iterator[None]:
+    """Report an error and continue, because one damaged file must not keep the other identities waiting."""
+    try:
+        yield
+    except UnknownUserError:
+        print_note(f"skipped {name}: that user was revoked, has moved out, or joined after the backup")
+    except UnibusError as error:
+        print_note(f"skipped {name}: {error.message}")
+        failures.append(error)
 
 
 class _Confirmation:
-    """Asks about each loss once, although hosted users share most of their rooms."""
+    """Asks about each loss once, although a machine's identities share most of their rooms."""
 
     def __init__(self, cli: CliContext, *, yes: bool) -> None:
         self.shown: list[RolledBackLog] = []

@@ -24,6 +24,10 @@ BUS_PATH = "/bus"
 """Where clients find the node, below the server's address."""
 SHADOWED_ROOMS = frozenset({"api", "bus", "static"})
 """Some paths below these names belong to the interface or the node, and never reach the gateway."""
+RECOVERY_TIMEOUT = 3600.0
+"""Seconds for nats-server to recover its store. Killing it earlier only starts the recovery again."""
+NODE_START_TIMEOUT = RECOVERY_TIMEOUT + 300
+"""Seconds for a node to start. Its systemd units have the same `TimeoutStartSec`."""
 PORTS_VARIABLE = "UNIBUS_SERVER_PORTS"
 """For tests, such as `node=18470,gateway=18471`. It is not documented, and may change."""
 _BOOTSTRAP_TOKEN = "bootstrap-token"  # noqa: S105 - a file's name

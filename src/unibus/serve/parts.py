@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from unibus._util.server_layout import GATEWAY_NAME
+from unibus._util.server_layout import GATEWAY_NAME, NODE_START_TIMEOUT
 from unibus.deploy.services import caddy, one_address
 from unibus.serve import logs
 from unibus.serve.settings import Settings
@@ -32,6 +32,7 @@ class Part:
         condense: Turns a line of its standard error into one of the server's log, or into "".
         has_watchdog: Whether it pings a watchdog (sd_notify(3)) while it works. Once it has started, that replaces the
             probe, which strangers could starve and which does not notice a failed task.
+        start_timeout: Seconds until its first response, after which it is killed.
     """
 
     name: str
@@ -40,6 +41,7 @@ class Part:
     probe_url: str
     condense: Callable[[str], str] = logs.condense_text
     has_watchdog: bool = True
+    start_timeout: float = 300.0
 
 
 def describe_node(settings: Settings) -> Part:
@@ -49,7 +51,9 @@ def describe_node(settings: Settings) -> Part:
     environment = defaults | _inherit(settings) | {"UNIBUS_DATA_DIR": str(layout.data_dir)}
     flags = settings.environment.get("UNIBUS_MEMBERSHIPD_FLAGS", "").split()  # as in its systemd unit
     command = (sys.executable, "-P", "-m", "unibus.server.daemon", *flags)
-    return Part("node", command, environment, f"{layout.node_url}/livez", logs.condense_node)
+    return Part(
+        "node", command, environment, f"{layout.node_url}/livez", logs.condense_node, start_timeout=NODE_START_TIMEOUT
+    )
 
 
 def describe_gateway(settings: Settings) -> Part:

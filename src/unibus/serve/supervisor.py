@@ -21,7 +21,6 @@ Log = Callable[[str, str], None]
 """Is called with the name of a part and a line."""
 _MAX_MISSES = 4  # failed checks in a row, after which a part counts as frozen
 # In seconds.
-_START_TIMEOUT = 300.0  # nats-server recovers all stored messages first
 _STOP_TIMEOUT = 30.0
 _CHECK_INTERVAL = 10.0
 _PROBE_TIMEOUT = 5.0
@@ -152,7 +151,7 @@ class Supervisor:
         timeout = aiohttp.ClientTimeout(_PROBE_TIMEOUT)
         async with aiohttp.ClientSession(timeout=timeout, connector=aiohttp.TCPConnector(force_close=True)) as http:
             with suppress(TimeoutError):
-                async with asyncio.timeout(_START_TIMEOUT):
+                async with asyncio.timeout(self.part.start_timeout):
                     await self._wait_started(http)
                 await self._wait_frozen(http)
         self._log(self.part.name, "is not responding; killing it")

@@ -7,9 +7,9 @@ import pytest
 
 from unibus import Profile, profiles
 from unibus._errors import StartupError
-from unibus._util.server_layout import ServerLayout
+from unibus._util.server_layout import RECOVERY_TIMEOUT, ServerLayout
 from unibus.errors import InvalidInputError
-from unibus.serve import checks, logs
+from unibus.serve import checks, logs, parts
 from unibus.serve.server import describe_start
 from unibus.serve.settings import Address, Settings, choose_address
 
@@ -111,3 +111,9 @@ def test_repeated_line_is_logged_once_a_minute() -> None:
     repeats = logs.RepeatFilter()
     lines = [("retry in 9 s", 0), ("retry in 8 s", 1), ("retry in 7 s", 61), ("disk full", 62)]
     assert [repeats.passes(line, now) for line, now in lines] == [True, False, True, True]
+
+
+def test_node_may_start_for_longer_than_its_store_may_recover(tmp_path: Path) -> None:
+    layout = ServerLayout.load({"HOME": str(tmp_path)})
+    settings = Settings(choose_address(None, None, None, layout), layout, "ada", True, (), None, {}, layout.root)
+    assert parts.describe_node(settings).start_timeout > RECOVERY_TIMEOUT

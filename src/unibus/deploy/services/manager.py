@@ -15,6 +15,7 @@ from pathlib import Path
 from unibus._errors import StartupError
 from unibus._util.backup_status import BackupStatus
 from unibus._util.files import read_text
+from unibus._util.server_layout import NODE_START_TIMEOUT, ServerLayout
 from unibus._util.text import sanitize
 from unibus.deploy import release
 from unibus.deploy.services import caddy, host, settings, units, whole_server
@@ -375,6 +376,8 @@ class ServiceManager(Installation):
             )
             return self._explain(service, invocation, f"is not ready: {state.status or state.result}{advice}")
         if service.kind == "server":
+            if ServerLayout.load().has_bus():
+                host.wait(lambda: has_exited() or _has_node_started(), NODE_START_TIMEOUT)
             host.wait(lambda: has_exited() or not _find_blocking(degraded=degraded), _SERVER_READY_TIMEOUT)
             problems = [] if has_exited() else _find_blocking(degraded=degraded)
             if problems:
@@ -391,6 +394,11 @@ def _find_blocking(*, degraded: bool) -> list[str]:
     """Return why the server is not ready. If it was `degraded`, only the node and the interface must respond."""
     fatal = {host.NOT_LISTENING, "the node is down", "the interface is down"}
     return [problem for problem in host.probe_server() if not degraded or problem in fatal]
+
+
+def _has_node_started() -> bool:
+    """Return whether the server's node listens. Its port may have been changed, but the interface starts after it."""
+    return host.is_listening(KINDS["node"].port) or host.is_listening(KINDS["ui"].port)
 
 
 def _is_running(unit: str, invocation: str) -> bool:

@@ -5,11 +5,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from unibus._util.sd_notify import send_fields, socket_address, watchdog_interval
+from unibus._util.server_layout import RECOVERY_TIMEOUT
 from unibus.model.api.health import BrokerStatus
 from unibus.server.broker.session.scope import START_TIMEOUT, STOP_TIMEOUT
 from unibus.server.broker.session.supervisor import MAX_RESTART_DELAY
 
-STALL_TIMEOUT = START_TIMEOUT + MAX_RESTART_DELAY + 6 * STOP_TIMEOUT
+STALL_TIMEOUT = RECOVERY_TIMEOUT + START_TIMEOUT + MAX_RESTART_DELAY + 6 * STOP_TIMEOUT
 """Seconds within which nats-server is either up or restarted again, even on an overloaded machine."""
 _STATUS_INTERVAL = 15.0
 

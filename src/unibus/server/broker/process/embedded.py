@@ -54,7 +54,7 @@ class EmbeddedServer:
                 raise StartupError(f"cannot create {directory}: {describe_os_error(error)}") from error
 
     async def start(self, on_exit: Callable[[str], None]) -> None:
-        """Check the executable, which may have been replaced, then write the configuration and start the process."""
+        """Check the executable, which may have been replaced, then start the process and wait until it listens."""
         await binary.check_version(self._binary)
         options = self._options
         self._reserve_ports()
@@ -73,6 +73,7 @@ class EmbeddedServer:
         )
         self._process = await NatsProcess.start(self._binary, path, self._log, options.descriptors, self._route_log)
         self._process.exited.add_done_callback(lambda task: None if task.cancelled() else on_exit(task.result()))
+        await self._process.wait_listening(options.host, self.port)
 
     def _reserve_ports(self) -> None:
         options, enter = self._options, self._reserved_ports.enter_context
@@ -89,11 +90,8 @@ class EmbeddedServer:
         return await self._digest_task if self._digest_task is not None else None
 
     async def wait_ready(self) -> ServerEndpoint:
-        """Wait until the server listens, and return its endpoint."""
+        """Return the server's endpoint. `start` has already waited for it."""
         options = self._options
-        if self._process is None:
-            raise BrokerUnavailableError("nats-server was not started")
-        await self._process.wait_listening(options.host, self.port)
         tls = options.tls.context() if options.tls else None
         return ServerEndpoint(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
 

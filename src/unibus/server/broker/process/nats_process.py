@@ -16,6 +16,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, describe_os_error
 from unibus._util.rate_limit import address_key
+from unibus._util.server_layout import RECOVERY_TIMEOUT
 from unibus.server.broker.process import launch
 from unibus.server.broker.process.listeners import is_listening
 from unibus.server.broker.process.route_log import RouteLog
@@ -25,6 +26,7 @@ _LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 """The prefix of a line about a client. Captures its address."""
 _POLL_INTERVAL = 0.005
+_PROGRESS_INTERVAL = 30.0
 _MAX_LINE_BYTES = 8192
 _MAX_LOGGED_LENGTH, _THROTTLE_PREFIX_LENGTH = 500, 40
 """Lines with the same prefix, ignoring digits, share a rate limit."""
@@ -86,19 +88,31 @@ class NatsProcess:
                 self._process.send_signal(signal.SIGHUP)
 
     async def wait_listening(self, host: str, port: int) -> None:
-        """Wait until the server accepts clients.
+        """Wait until the server accepts clients, which it does only after recovering its store.
 
         Args:
             host: The host of its client listener.
             port: That listener's port, from `reserve_port`.
 
         Raises:
-            BrokerUnavailableError: The server exited first.
+            BrokerUnavailableError: The server exited first, or exceeded `RECOVERY_TIMEOUT`.
         """
+        loop = asyncio.get_running_loop()
+        started_at = loop.time()
+        next_report = _PROGRESS_INTERVAL
         while not is_listening(host, port):
             await asyncio.wait([self.exited], timeout=_POLL_INTERVAL)
             if self.exited.done():
                 raise BrokerUnavailableError(self.exited.result())
+            elapsed = loop.time() - started_at
+            if elapsed >= RECOVERY_TIMEOUT:
+                raise BrokerUnavailableError(
+                    f"nats-server did not recover its store within {RECOVERY_TIMEOUT:.0f} s: "
+                    "check this machine's load and disk"
+                )
+            if elapsed >= next_report:
+                self._log.warning("waiting for nats-server to recover its store", seconds=round(elapsed))
+                next_report = elapsed + _PROGRESS_INTERVAL
         self._listening = True
 
     def drain(self) -> None:

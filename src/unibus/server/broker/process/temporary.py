@@ -84,9 +84,9 @@ async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterat
         write_new(config, _render(options, keys, port).encode())
         process = await NatsProcess.start(executable, config, NULL_LOGGER)
         stack.push_async_callback(process.stop, STOP_TIMEOUT)
+        await process.wait_listening("127.0.0.1", port)
         try:
             async with asyncio.timeout(START_TIMEOUT):
-                await process.wait_listening("127.0.0.1", port)
                 address = f"nats://127.0.0.1:{port}"
                 conns = await SystemConnections.connect(address, keys, NULL_LOGGER)
         except TimeoutError as error:

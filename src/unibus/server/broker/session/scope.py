@@ -16,6 +16,7 @@ from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.system_connections import SystemConnections
 
 START_TIMEOUT = 120.0
+"""Seconds to set up a session, once the server has recovered its store."""
 STOP_TIMEOUT = 5.0
 _EXIT_STATUS_DELAY = 0.2
 

@@ -27,6 +27,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
 from tests.support.internals import context_of, state_of
 from tests.support.paths import ROOT
+from tests.support.server import send_request
 from tests.support.site import ANY, HIDDEN, Site
 from tests.support.user_manager import wait_until
 from unibus import connect
@@ -321,6 +322,29 @@ def test_example_refuses_large_headers(site: Site, proxy: str) -> None:
     getattr(site, proxy)()
     assert site.get("/", a="a" * 7000)[0] == 404
     assert site.get("/", **dict.fromkeys("abcd", "a" * 6000))[0] in {400, 431}
+
+
+def run_shipped_caddyfile(site: Site, kind: str) -> None:
+    """Run the example, or the configuration that is generated for a kind of service."""
+    if kind == "example":
+        site.caddy()
+    else:
+        sites = caddy.render_site(Service(kind, kind, domain="example.org"))
+        site.caddy(f"{{\n{caddy.LIMITS}}}\n{sites}")
+
+
+@pytest.mark.parametrize("kind", ["example", "node", "gateway", "ui", "server"])
+def test_plain_http_redirects_only_the_page(site: Site, kind: str) -> None:
+    run_shipped_caddyfile(site, kind)
+    wait_until(lambda: host.is_listening(site.spare_port), "the plain port", 60)
+    for request in ("POST /alerts", "POST /", "PUT /alerts", "GET /alerts/publish?message=a", "GET /v1/ping/secret"):
+        reply = send_request(site.spare_port, *request.split())
+        assert reply.status == 400, request
+        assert reply.body.endswith(b"use https://example.org")
+    assert send_request(site.spare_port, "HEAD", "/v1/ping/secret").status == 400
+    page = send_request(site.spare_port, "GET", "/")
+    expected = (308, "https://example.org/") if kind in {"ui", "server"} else (400, None)
+    assert (page.status, page.headers["Location"]) == expected
 
 
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:

@@ -147,9 +147,12 @@ def test_first_start_with_a_domain_then_sigterm_and_sigkill(tmp_path: Path) -> N
         assert server.layout.token_path.read_text().strip() not in first_log
         authority = server.layout.serve_dir / "caddy/pki/authorities/local/root.crt"
         wait_until(lambda: get_over_tls(server.ports.https, domain, authority, "/bus/healthz") == 200)
-        redirect = send_request(server.ports.http, "GET", "/x", Host=domain)
-        assert (redirect.status, redirect.headers["Location"]) == (308, f"{origin}/x")
+        redirect = send_request(server.ports.http, "GET", "/?x", Host=domain)
+        assert (redirect.status, redirect.headers["Location"]) == (308, f"{origin}/?x")
         assert len(bytes.fromhex(redirect.headers["Unibus-Instance"])) == 8
+        for name in (domain, "192.0.2.1"):
+            assert send_request(server.ports.http, "POST", "/alerts", "text", Host=name).status == 400
+            assert send_request(server.ports.http, "GET", "/v1/ping/secret", Host=name).status == 400
     assert process.returncode == 0
     assert server.log.splitlines()[-1] == "serve      stopping"
     assert all_exited(tmp_path)

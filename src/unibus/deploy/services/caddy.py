@@ -29,6 +29,7 @@ def render_site(service: Service) -> str:
 
 def _render_domain(domain: str, kind: str) -> str:
     paths = "^/(v1/|healthz$)" if kind == "node" else "^/"
+    plain_routes = render_plain_routes(f"https://{domain}", has_page=kind in {"server", "ui"})
     return (
         f"{domain} {{\n"
         "\t@connect method CONNECT\n\thandle @connect {\n\t\trespond 405\n\t}\n"
@@ -36,9 +37,21 @@ def _render_domain(domain: str, kind: str) -> str:
         f"\t\treverse_proxy 127.0.0.1:{KINDS[kind].port}\n\t}}\n\thandle {{\n\t\trespond 404\n\t}}\n"
         # An error that no route handles is logged with its request, and so with the sender's token.
         "\thandle_errors {\n\t\trespond 502\n\t}\n}\n"
-        # The redirect that Caddy would add by itself has no limits.
-        f"http://{domain} {{\n\tredir https://{{host}}{{uri}} 308\n}}\n"
+        f"http://{domain} {{\n{plain_routes}}}\n"
     )
+
+
+def render_plain_routes(origin: str, *, has_page: bool) -> str:
+    """Return the body of a site on plain HTTP, which redirects only the web interface's page to `origin`.
+
+    Caddy by itself would redirect every request, and without the limits. A sender such as `curl -f` takes a redirect
+    for a success, and so loses its alert. Caddy answers ACME challenges before it runs these routes.
+    """
+    refusal = f'\trespond "this server does not accept plain HTTP: use {origin}" 400\n'
+    if not has_page:
+        return refusal
+    page = "\t@page {\n\t\tmethod GET HEAD\n\t\tpath_regexp ^/$\n\t}\n"
+    return f"{page}\tredir @page {origin}{{uri}} 308\n{refusal}"
 
 
 def plan_imports(caddyfile: str, site: Path, *, has_limits: bool) -> list[str]:

@@ -127,6 +127,5 @@ class Site:
             .replace("http://example.org {", f"http://127.0.0.1:{self.spare_port} {{\nbind 127.0.0.1")
             .replace("example.org {", f"https://127.0.0.1:{self.port} {{\nbind 127.0.0.1\ntls {self.chain} {self.key}")
         )
-        # No HTTP/3, because free_ports may hold the UDP port as its lock.
-        config = example.replace("servers {", "admin off\nauto_https off\nservers {\nprotocols h1 h2")
+        config = example.replace("servers {", "admin off\nauto_https off\nservers {")
         self.serve(self.port, "caddy", "run", "--adapter", "caddyfile", "--config", "config", config=config)

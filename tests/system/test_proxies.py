@@ -6,6 +6,7 @@ import io
 import json
 import os
 import re
+import socket
 import ssl
 import subprocess
 import threading
@@ -345,6 +346,16 @@ def test_plain_http_redirects_only_the_page(site: Site, kind: str) -> None:
     page = send_request(site.spare_port, "GET", "/")
     expected = (308, "https://example.org/") if kind in {"ui", "server"} else (400, None)
     assert (page.status, page.headers["Location"]) == expected
+
+
+@pytest.mark.parametrize("kind", ["example", "server"])
+def test_caddy_does_not_speak_http_2(site: Site, kind: str) -> None:
+    """A stranger could leave hundreds of responses unread on each connection."""
+    run_shipped_caddyfile(site, kind)
+    tls = ssl.create_default_context(cafile=site.authority.ca)
+    tls.set_alpn_protocols(["h2", "http/1.1"])
+    with tls.wrap_socket(socket.create_connection(("127.0.0.1", site.port)), server_hostname="127.0.0.1") as stranger:
+        assert stranger.selected_alpn_protocol() != "h2"
 
 
 def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:

@@ -29,7 +29,8 @@ from unibus.deploy.services import caddy
 from unibus.deploy.services.units import Service
 from unibus.server.daemon.node import open_node
 
-CADDY = "{\nservers {\n}\nlog {\nlevel fatal\n}\n}\nexample.org {\nreverse_proxy 127.0.0.1:8470\n}\n"
+# No HTTP/3, because free_ports may hold the UDP port as its lock.
+CADDY = "{\nservers {\nprotocols h1 h2\n}\nlog {\nlevel fatal\n}\n}\nexample.org {\nreverse_proxy 127.0.0.1:8470\n}\n"
 NGINX = """
     upstream unibus { server 127.0.0.1:8470; keepalive 8; }
     map $http_upgrade $connection_option { default upgrade; "" ""; }

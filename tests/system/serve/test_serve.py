@@ -173,6 +173,7 @@ def get_over_tls(port: int, name: str, authority: Path, path: str) -> int:
     """Return the status, or 0 while there is no certificate."""
     with suppress(OSError), closing(HTTPConnection(name, port)) as connection:
         context = ssl.create_default_context(cafile=authority)
+        context.set_alpn_protocols(["h2", "http/1.1"])  # the request fails if Caddy chooses HTTP/2
         connection.sock = context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname=name)
         connection.request("GET", path)
         return connection.getresponse().status

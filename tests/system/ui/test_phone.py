@@ -31,7 +31,7 @@ from tests.system.ui.pages import Chat, bodies, check_screen, composer, press, s
 from unibus import Alert, Client, Decision, Profile, Room
 from unibus.apps.ui.phones.pairing import Pairings
 from unibus.deploy.ports import free_ports
-from unibus.deploy.services.caddy import render_site
+from unibus.deploy.services.caddy import LIMITS, render_site
 from unibus.deploy.services.units import Service
 
 STORY_TIMEOUT = 300  # seconds
@@ -142,7 +142,7 @@ async def story(node: RunningBus, tmp_path: Path) -> AsyncIterator[Story]:
     ada, (https, port) = CliUser(tmp_path / "ada", node.url), free_ports(2)
     account_of("ada", node.url, ada.home)
     chain, key = LocalCA(tmp_path / "site").server()
-    options = "{\nadmin off\nauto_https off\nlog {\nlevel fatal\n}\nservers {\nprotocols h1 h2\n}\n}\n"
+    options = "{\nadmin off\nauto_https off\nlog {\nlevel fatal\n}\n" + LIMITS + "}\n"
     site = render_site(Service("ui", "ui", domain="NAME")).partition("http://NAME")[0].replace(":8472", f":{port}")
     site = site.replace("NAME {", f"https://127.0.0.1:{https} {{\nbind 127.0.0.1\ntls {chain} {key}")
     (tmp_path / "Caddyfile").write_text(options + site)
@@ -587,6 +587,39 @@ async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
         await webkit.find("[alt='Preview of photo.png']")
         await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "phone")
         await webkit.find(".pair")
+
+
+async def test_ten_tabs_share_the_six_connections_of_http_1(story: Story) -> None:
+    async def check_all_tabs_receive(text: str) -> None:
+        await story.room.send(text)
+        for tab in tabs:
+            await see(tab, text)
+
+    pairings = Pairings(Profile("ada", "", story.ada.home / "ada.nk"))
+    async with launch_chromium("--ignore-certificate-errors") as browser, story.running():
+        phone = await browser.new_context(**PHONE)
+        phone.set_default_timeout(TIMEOUT_MS)
+        errors: list[str] = []
+        phone.on("weberror", lambda event: errors.append(event.error.message))
+        first = await phone.new_page()
+        await first.goto(pairings.add("pixel")[1])
+        await tap(first, "Pair")
+        tabs = [first]
+        await check_all_tabs_receive("one tab is open")
+        assert await first.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "http/1.1"
+        for _ in range(9):
+            tabs.append(await phone.new_page())
+            await tabs[-1].goto(first.url)
+            await see(tabs[-1], "one tab is open")
+        await check_all_tabs_receive("ten tabs are open")
+
+        await tabs.pop().close()
+        await check_all_tabs_receive("the reading tab was closed")
+
+        await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "pixel")
+        for tab in tabs:
+            await see(tab, "This browser was signed out")
+        assert errors == []
 
 
 async def test_unpairing_does_not_wait_for_the_service_worker(story: Story) -> None:

@@ -8,8 +8,12 @@ from unibus.deploy.services.units import KINDS, Service
 from unibus.errors import InvalidInputError
 
 CADDYFILE = Path("/etc/caddy/Caddyfile")
-LIMITS = "servers {\n\tmax_header_size 16KB\n\ttimeouts {\n\t\tread_header 10s\n\t\tidle 1m\n\t}\n}\n"
-"""Global options that bound what a stranger's connection can hold. Caddy has no such settings for one site."""
+LIMITS = "servers {\n\tprotocols h1\n\tmax_header_size 16KB\n\ttimeouts {\n\t\tread_header 10s\n\t\tidle 1m\n\t}\n}\n"
+"""Global options that bound what a stranger's connection can hold. Caddy has no such settings for one site.
+
+One HTTP/2 connection can hold hundreds of unread responses, and the limits do not cover HTTP/3. A timeout for whole
+bodies or responses would end slow uploads, streams and long waits.
+"""
 LIMITS_FILE = CADDYFILE.with_name("unibus-limits.caddy")
 RESTART = "[Service]\nRestart=on-failure\nRestartSec=2\nRestartPreventExitStatus=1\n"
 """A drop-in, because Debian's unit leaves a crashed Caddy down. Status 1 means that it could not start."""
@@ -72,7 +76,7 @@ def plan_imports(caddyfile: str, site: Path, *, has_limits: bool) -> list[str]:
             break
     if any(re.match(r"(servers|import)\s", line) for line in options):
         raise InvalidInputError(
-            f"{CADDYFILE} lets strangers hold large requests open. Add max_header_size 16KB and "
+            f"{CADDYFILE} lets strangers hold large requests open. Add protocols h1, max_header_size 16KB and "
             "timeouts { read_header 10s } to its global option `servers`, as in docs/how-to/proxy.md"
         )
     edit = rf"{start + 1}a \\timport {LIMITS_FILE}" if first == "{" else rf"1i {{\n\timport {LIMITS_FILE}\n}}"

@@ -37,3 +37,42 @@ export async function followShared(name, open, onValue) {
     channel.close();
   }
 }
+
+/**
+ * Share a stream between tabs that may be frozen, as on a phone. The calling tab takes the stream over at once. When
+ * another tab does the same, this tab listens to that one and waits for its next turn. Returns when this tab's own
+ * stream ends.
+ * @param {string} name Identifies the stream.
+ * @param {AbortSignal} signal Stops reading and waiting, with an error.
+ * @param {(signal: AbortSignal, relay: (value: object | null) => void) => Promise<void>} read Called for each turn.
+ * @param {(value: object | null) => void} onValue Gets what any tab relays.
+ */
+export async function takeOverShared(name, signal, read, onValue) {
+  const channel = new BroadcastChannel(name);
+  channel.onmessage = ({ data }) => onValue(data);
+  const relay = (value) => {
+    channel.postMessage(value);
+    onValue(value);
+  };
+  let turn;
+  signal.addEventListener("abort", () => turn?.abort());
+
+  try {
+    let options = { steal: true };
+    for (;;) {
+      signal.throwIfAborted();
+      const current = new AbortController();
+      turn = current;
+      try {
+        return await navigator.locks.request(name, options, () => read(current.signal, relay));
+      } catch (error) {
+        if (error.name !== "AbortError") throw error; // a stolen lock gives an AbortError
+      } finally {
+        current.abort();
+      }
+      options = { signal };
+    }
+  } finally {
+    channel.close();
+  }
+}

@@ -1,13 +1,20 @@
 // Follows the server's state in a paired browser, whose session is a cookie. See public.py.
 import { fetchApi, readEvents, setPermissions, setToken, sleep } from "../api.js";
 import { fromHex, unlockStash } from "../stash.js";
+import { takeOverShared } from "../tabs.js";
 import { endPush } from "./push.js";
 
 const RETRY_MS = 1000;
 const SILENCE_MS = 40_000; // the server sends something every 15 s
 
+/** Relay each state, and null for any other sign that the connection is alive. */
+async function readStates(signal, relay) {
+  const response = await fetchApi("events", null, { signal });
+  for await (const state of readEvents(response, () => relay(null))) relay(state);
+}
+
 /**
- * Each tab has its own stream, because a phone freezes the tabs that are not in front. A connection that was
+ * The tab that was last in front reads the stream for all, because a phone freezes the others. A connection that was
  * suspended can be dead without an error, so it is replaced after a silence and when the page returns.
  */
 export async function followPaired(setState) {
@@ -17,6 +24,8 @@ export async function followPaired(setState) {
   const reconnect = () => document.hidden || connection.abort("resumed");
   document.addEventListener("visibilitychange", reconnect);
   addEventListener("online", reconnect);
+  // A frozen tab could not close its stream for the next tab. The loop continues when this tab is resumed.
+  document.addEventListener("freeze", () => connection.abort("resumed"));
 
   for (;;) {
     const current = new AbortController();
@@ -40,9 +49,10 @@ export async function followPaired(setState) {
       await unlocked;
       setPermissions(session);
       setToken(true);
-      for await (const state of readEvents(await fetchApi("events", null, options), onData)) {
-        setState({ ...state, session });
-      }
+      await takeOverShared("paired events", current.signal, readStates, (state) => {
+        onData();
+        if (state) setState({ ...state, session });
+      });
     } catch (error) {
       if (current.signal.reason === "resumed") continue;
       const problem = error.reason ?? "unibus ui is not reachable";

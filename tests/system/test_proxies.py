@@ -314,6 +314,11 @@ def test_installer_shares_a_caddyfile(tmp_path: Path, monkeypatch: pytest.Monkey
     servers = apply(host.plan_proxy(node, tmp_path / "staging"))
     limits = {(server["listen"][0], server["max_header_bytes"], server["read_header_timeout"]) for server in servers}
     assert limits == {(port, 16_000, 10 * 10**9) for port in (":80", ":443")}
+    for path in (caddy.site_path(node), caddy.LIMITS_FILE):
+        path.write_text(path.read_text() + "# from an earlier version\n")
+        assert caddy.is_outdated(node)
+        apply(host.plan_proxy(node, tmp_path / "staging"))
+        assert not caddy.is_outdated(node)
     (server,) = apply(caddy.plan_removal(caddy.site_path(node)) + caddy.plan_removal(caddy.LIMITS_FILE))
     assert ("bus." in str(server), "hello" in str(server)) == (False, True)
 

@@ -11,7 +11,7 @@ import unibus
 from unibus._util.backup_status import MAX_BACKUP_AGE, BackupStatus
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_note
-from unibus.deploy.services import host, units
+from unibus.deploy.services import caddy, host, units
 from unibus.deploy.services.units import Service
 from unibus.errors import NotFoundError
 
@@ -51,6 +51,9 @@ def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[
         if state not in {"running", "scheduled", "stopped"}:
             detail = unit.status or "; ".join([*problems, service.log_hint])
             notes.append(f"{service.name}: {'run unibus service upgrade' if state == 'outdated' else detail}")
+        if caddy.is_outdated(service):
+            advice = "repeat this service's unibus service install command"
+            notes.append(f"{service.name}: Caddy's configuration is outdated: {advice}")
         listener = re.match(r"(https?) ([^,]+)", unit.status) if service.kind == "node" else None
         address = f"https://{service.domain}" if service.domain else listener and f"{listener[1]}://{listener[2]}"
         if service.kind == "server":

@@ -86,11 +86,14 @@ class TokenBuckets:
 
 
 @lru_cache(maxsize=4096)
-def address_key(peer: str | None) -> str | None:
-    """Return a peer's rate limit key, or None for loopback. IPv6 uses the /64, which one host can own."""
+def address_key(peer: str | None, *, forwarded: bool = False) -> str | None:
+    """Return a peer's rate limit key, or None for loopback. IPv6 uses the /64, which one host can own.
+
+    A loopback address that a proxy has `forwarded` can be anyone behind a tunnel, so all such visitors share one key.
+    """
     address = try_parse_ip(peer or "")
     if address is None or address.is_loopback:
-        return None
+        return "loopback" if forwarded else None
     if isinstance(address, ipaddress.IPv6Address):
         return str(ipaddress.ip_network((address, 64), strict=False))
     return str(address)

@@ -18,6 +18,7 @@ from unibus._util.addresses import try_parse_ip
 from unibus.model.api.health import Health
 
 PUBLIC_URL = web.RequestKey("public_url", str)
+IS_FORWARDED = web.RequestKey("is_forwarded", bool)
 FORWARDED_SCHEME = web.RequestKey("forwarded_scheme", str)
 FORWARDED_HOST = web.RequestKey("forwarded_host", str)
 _MAX_HOPS = 16
@@ -69,6 +70,7 @@ def forwarding_middleware(proxies: TrustedProxies, public_url: str | None, log: 
         if public_url is not None:
             request[PUBLIC_URL] = public_url
         if peer in proxies:
+            request[IS_FORWARDED] = hdrs.X_FORWARDED_FOR in headers
             if (scheme := headers.get(hdrs.X_FORWARDED_PROTO, "")) in {"http", "https"}:
                 request[FORWARDED_SCHEME] = scheme
             if host := headers.get(hdrs.X_FORWARDED_HOST, "").partition(",")[0]:

@@ -27,6 +27,6 @@ class HttpLimits(ConnectionLimits):
     rate_per_user: int = 200
     appends_per_user: int = 10  # low, because records are stored permanently
     append_burst: int = 2000
-    rate_per_address: int = 500  # loopback is exempt, since it may be a proxy
+    rate_per_address: int = 500  # loopback is exempt, unless a trusted proxy forwarded the request
     penalty_cost: int = 10  # a failed authentication or a TLS handshake counts as this many requests
     max_buckets: int = 100_000  # users, and addresses, that are tracked; under 20 MB

@@ -1,6 +1,7 @@
 """Rate limits per user and per IP address. Each of a user's devices has the user's limits to itself.
 
-Behind a trusted proxy the address is the client's (see `forwarding`). Loopback clients are limited only per user.
+Behind a trusted proxy the address is the client's (see `forwarding`). Loopback clients that connect directly are
+limited only per user.
 """
 
 import math
@@ -21,6 +22,7 @@ from unibus._errors import (
 from unibus._util.addresses import RELAY_PATH
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.errors import RateLimitedError, UnibusError, UnknownUserError
+from unibus.server.http.forwarding import IS_FORWARDED
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.listener import HttpConnection
 
@@ -80,7 +82,7 @@ class RequestRateLimiter:
         """Enforce the connection limit and the per-address rate."""
         if isinstance(request.protocol, HttpConnection) and request.protocol.over_limit:
             raise TooManyConnectionsError("the node has too many connections; retry shortly")
-        address = self._key(request.remote)
+        address = self._request_key(request)
         if address is not None:
             cost = self._penalty_cost if request.path.endswith(_EXPENSIVE_PATHS) else 1
             _raise_if_limited(
@@ -101,9 +103,14 @@ class RequestRateLimiter:
     def on_finish(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - protocol signature
         """Charge a penalty for a failed authentication."""
         if error is not None and isinstance(error, _AUTH_FAILURES):
-            address = self._key(request.remote)
+            address = self._request_key(request)
             if address is not None:
                 self._addresses.charge(address, self._penalty_cost - 1, self._clock())
+
+    def _request_key(self, request: web.Request) -> str | None:
+        if request.get(IS_FORWARDED):
+            return address_key(request.remote, forwarded=True)
+        return self._key(request.remote)
 
 
 def _raise_if_limited(wait: float, what: str) -> None:

@@ -247,5 +247,5 @@ class RelayedConnection(NamedTuple):
     writer: asyncio.StreamWriter
 
 
-OpenRelay = Callable[[str], AbstractAsyncContextManager[RelayedConnection]]
+OpenRelay = Callable[[str, bool], AbstractAsyncContextManager[RelayedConnection]]
 """Connects to nats-server for the client with the given IP address."""

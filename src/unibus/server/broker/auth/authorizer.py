@@ -30,18 +30,18 @@ class _Authenticator:
         self._logins = TokenBuckets(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
         self._reauths = TokenBuckets(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
 
-    def authenticate(self, attempt: LoginAttempt, user: str, bus: str, now: float) -> None:
+    def authenticate(self, attempt: LoginAttempt, user: str, bus: str, now: float, *, forwarded: bool) -> None:
         """Verify that the attempt comes from the device that it names, which belongs to `user`."""
         if attempt.is_reauth:
             self._reauthenticate(attempt, user, bus, now)
         else:
-            self._verify(attempt, bus, now)
+            self._verify(attempt, bus, now, forwarded=forwarded)
         ACTOR.set(user)
         if self._traffic.is_banned(user, now):
             raise RateLimitedError("this user is temporarily banned for exceeding a limit: try again later")
 
-    def _verify(self, attempt: LoginAttempt, bus: str, now: float) -> None:
-        address = address_key(attempt.host)
+    def _verify(self, attempt: LoginAttempt, bus: str, now: float, *, forwarded: bool) -> None:
+        address = address_key(attempt.host, forwarded=forwarded)
         if address is not None and self._logins.acquire_or_delay(address, now) > 0:
             raise RateLimitedError(
                 f"more than {LOGIN_RATE} logins per second from this address: try again in a few seconds"
@@ -120,7 +120,8 @@ class LoginAuthorizer:
 
     async def _authorize(self, attempt: LoginAttempt) -> Grants:
         user = self._claimed_user(attempt)
-        self._authenticator.authenticate(attempt, user, self._policy.bus_id(), self._monotonic())
+        forwarded = attempt.cid in self._registry.forwarded
+        self._authenticator.authenticate(attempt, user, self._policy.bus_id(), self._monotonic(), forwarded=forwarded)
         # A later revocation of the device finds the connection in the registry, as nothing awaits until it is there.
         self._policy.require_device(attempt.unverified_device)
         rooms = requested_rooms(attempt)

@@ -57,6 +57,8 @@ class ConnectionRegistry:
         self._occupied = asyncio.Event()
         self.relayed: dict[int, str] = {}
         """The client addresses of connections that come through the HTTP port."""
+        self.forwarded: set[int] = set()
+        """The connections in `relayed` whose address a trusted proxy has reported."""
         self.relay_users: dict[int, str | None] = {}
         """The user of each open relay, or None before its login. Its buffers can outlive the NATS connection."""
 
@@ -107,6 +109,11 @@ class ConnectionRegistry:
                 return False
             self.relay_users[cid] = user
         return True
+
+    def forget_address(self, cid: int) -> None:
+        """Forget where a relayed connection came from."""
+        self.relayed.pop(cid, None)
+        self.forwarded.discard(cid)
 
     def connected(self, users: Set[str]) -> set[str]:
         """Return the subset of `users` with a pending or open connection."""

@@ -24,7 +24,7 @@ _HOP_FIELDS = frozenset({"client_ip", "connect_urls", "tls_available", "tls_requ
 
 @asynccontextmanager
 async def open_relay(
-    endpoint: ServerEndpoint, registry: ConnectionRegistry, client_address: str
+    endpoint: ServerEndpoint, registry: ConnectionRegistry, client_address: str, forwarded: bool
 ) -> AsyncIterator[RelayedConnection]:
     """Open an unauthenticated connection whose login counts as coming from `client_address`.
 
@@ -42,9 +42,11 @@ async def open_relay(
         except (OSError, ValueError, KeyError) as error:
             raise BrokerUnavailableError("nats-server is not accepting connections; retry shortly") from error
         registry.relayed[cid] = client_address
+        if forwarded:
+            registry.forwarded.add(cid)
         registry.relay_users[cid] = None
         stack.callback(registry.relay_users.pop, cid, None)
         # Keep the address for a while: the auth callout for a client that hangs up at once arrives after this exits.
-        stack.callback(lambda: asyncio.get_running_loop().call_later(PENDING_TIMEOUT, registry.relayed.pop, cid, ""))
+        stack.callback(lambda: asyncio.get_running_loop().call_later(PENDING_TIMEOUT, registry.forget_address, cid))
         greeting = json.dumps({name: value for name, value in info.items() if name not in _HOP_FIELDS})
         yield RelayedConnection(f"INFO {greeting}\r\n".encode(), reader, writer)

@@ -224,7 +224,8 @@ class LimitFlags(_Section):
     http_rate_per_address: Annotated[
         int,
         Flag(
-            "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt. 0: no limit.",
+            "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt, "
+            "except through a trusted proxy. 0: no limit.",
             _NON_NEGATIVE,
         ),
     ] = _LIMITS.rate_per_address

@@ -19,7 +19,7 @@ from unibus._util.rate_limit import TokenBucket
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import ForbiddenError, InvalidInputError
 from unibus.server.http.body import WRITE_TIMEOUT
-from unibus.server.http.forwarding import PUBLIC_URL
+from unibus.server.http.forwarding import IS_FORWARDED, PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
 from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
 from unibus.server.http.routing import Call
@@ -53,7 +53,7 @@ async def connect_nats(call: Call) -> web.StreamResponse:
         raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
     _check_origin(request)
     cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
-    async with call.api.open_relay(request.remote or "") as broker:
+    async with call.api.open_relay(request.remote or "", request.get(IS_FORWARDED, False)) as broker:
         try:
             await socket.prepare(request)
         except ConnectionError:

@@ -1,0 +1,55 @@
+"""Visitors behind a proxy on loopback are limited, and cannot lock out the programs on the node's own machine."""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.support.builders import identity, user
+from tests.support.bus import RunningBus, run_bus
+from unibus.crypto.encoding import b64u
+from unibus.server.broker.auth import authorizer
+
+VISITOR = {"X-Forwarded-For": "127.0.0.1"}
+
+
+@asynccontextmanager
+async def run_behind_proxy(path: Path, *flags: str) -> AsyncIterator[tuple[RunningBus, aiohttp.ClientSession]]:
+    async with (
+        run_bus(path, "--trusted-proxy=127.0.0.1", *flags, users=["ada"]) as bus,
+        aiohttp.ClientSession(bus.url) as http,
+    ):
+        yield bus, http
+
+
+async def get_status(http: aiohttp.ClientSession, path: str, **headers: str) -> int:
+    async with http.get(path, headers=headers) as response:
+        return response.status
+
+
+async def test_visitors_from_loopback_share_a_request_limit(tmp_path: Path) -> None:
+    async with run_behind_proxy(tmp_path, "--http-rate-per-address=1") as (_, http):
+        visitors = [{"X-Forwarded-For": f"127.0.0.{number}"} for number in range(1, 11)]
+        assert 429 in [await get_status(http, "/metrics", **visitor) for visitor in visitors]
+        assert [await get_status(http, "/metrics") for _ in range(3)] == [200] * 3
+
+
+async def test_visitors_from_loopback_have_a_login_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def log_in(**headers: str) -> bool:
+        async with http.ws_connect("/v1/nats", headers=headers) as socket:
+            greeting = json.loads((await socket.receive_bytes()).removeprefix(b"INFO "))
+            signature = b64u(login.key.sign(greeting["nonce"].encode()))
+            options = {"nkey": login.key.public, "sig": signature, "auth_token": login.token(), "verbose": False}
+            await socket.send_str(f"CONNECT {json.dumps(options)}\r\nPING\r\n")
+            return b"PONG" in await socket.receive_bytes()
+
+    monkeypatch.setattr(authorizer, "LOGIN_RATE", 0.001)
+    monkeypatch.setattr(authorizer, "LOGIN_BURST", 1)
+    async with run_behind_proxy(tmp_path) as (bus, http), bus.connect_as("ada") as ada:
+        login = identity("ada").nats_login(ada.id, user("ada"))
+        assert await log_in(**VISITOR)
+        assert not await log_in(**VISITOR)
+        assert await log_in()

@@ -158,7 +158,7 @@ def mark_authenticated(request: web.BaseRequest) -> None:
 @web.middleware
 async def _connection_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
     if isinstance(request.protocol, Connection):
-        request.protocol.request_started()
+        request.protocol.request_started(forwarded=hdrs.X_FORWARDED_FOR in request.headers)
     return await handler(request)
 
 
@@ -254,11 +254,17 @@ class Connection(web.RequestHandler):
             self._messages.pop()
         super().force_close()
 
-    def request_started(self) -> None:
-        """Mark the connection as busy, so that it is not evicted for a new one."""
+    def request_started(self, *, forwarded: bool) -> None:
+        """Mark the connection as busy, so that it is not evicted for a new one.
+
+        A `forwarded` request only becomes the last to be evicted, until it is authenticated. A proxy may use every
+        connection, so strangers behind it could otherwise lock everyone out.
+        """
         self._read_ahead = 0
         if not self._listener.strangers_only:
             self._listener.connections.mark_busy(self)
+            if forwarded:
+                self._listener.connections.mark_idle(self)
 
     def mark_authenticated(self) -> None:
         """Stop counting the connection as a stranger."""
@@ -268,6 +274,7 @@ class Connection(web.RequestHandler):
         if self._listener.strangers_only:
             self._listener.connections.remove(self)
         else:
+            self._listener.connections.mark_busy(self)
             self._listener.connections.mark_known(self._address)
 
     def data_received(self, data: bytes) -> None:

@@ -2,7 +2,8 @@
 
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from ipaddress import ip_network
 from pathlib import Path
 
 import aiohttp
@@ -12,14 +13,18 @@ from tests.support.builders import identity, user
 from tests.support.bus import RunningBus, run_bus
 from unibus.crypto.encoding import b64u
 from unibus.server.broker.auth import authorizer
+from unibus.server.broker.process import config
+from unibus.server.http.forwarding import TrustedProxies
+from unibus.server.http.limits import HttpLimits
 
 VISITOR = {"X-Forwarded-For": "127.0.0.1"}
 
 
 @asynccontextmanager
-async def run_behind_proxy(path: Path, *flags: str) -> AsyncIterator[tuple[RunningBus, aiohttp.ClientSession]]:
+async def run_behind_proxy(path: Path, **limits: int) -> AsyncIterator[tuple[RunningBus, aiohttp.ClientSession]]:
+    proxies = TrustedProxies((ip_network("127.0.0.1"),))
     async with (
-        run_bus(path, "--trusted-proxy=127.0.0.1", *flags, users=["ada"]) as bus,
+        run_bus(path, trusted_proxies=proxies, limits=HttpLimits(**limits), users=["ada"]) as bus,
         aiohttp.ClientSession(bus.url) as http,
     ):
         yield bus, http
@@ -31,7 +36,7 @@ async def get_status(http: aiohttp.ClientSession, path: str, **headers: str) -> 
 
 
 async def test_visitors_from_loopback_share_a_request_limit(tmp_path: Path) -> None:
-    async with run_behind_proxy(tmp_path, "--http-rate-per-address=1") as (_, http):
+    async with run_behind_proxy(tmp_path, rate_per_address=1) as (_, http):
         visitors = [{"X-Forwarded-For": f"127.0.0.{number}"} for number in range(1, 11)]
         assert 429 in [await get_status(http, "/metrics", **visitor) for visitor in visitors]
         assert [await get_status(http, "/metrics") for _ in range(3)] == [200] * 3
@@ -53,3 +58,15 @@ async def test_visitors_from_loopback_have_a_login_limit(tmp_path: Path, monkeyp
         assert await log_in(**VISITOR)
         assert not await log_in(**VISITOR)
         assert await log_in()
+
+
+async def test_visitors_who_never_log_in_cannot_hold_every_connection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(config, "AUTH_TIMEOUT", 600)
+    async with run_behind_proxy(tmp_path, connections=12) as (bus, http), AsyncExitStack() as stack:
+        for _ in range(12):
+            await stack.enter_async_context(http.ws_connect("/v1/nats", headers=VISITOR))
+        assert await get_status(http, "/readyz") == 200
+        async with bus.connect_as("ada") as ada:
+            assert await ada.users()

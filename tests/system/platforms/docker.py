@@ -60,3 +60,8 @@ class Project:
         """Run the image's health check now."""
         _, *command = json.loads(run("docker", "inspect", CONTAINER))[0]["Config"]["Healthcheck"]["Test"]
         return subprocess.run(["docker", "exec", CONTAINER, *command], capture_output=True, check=False).returncode == 0  # noqa: S607
+
+    def has_no_warning(self) -> bool:
+        """Ask a whole server's `/healthz`, which also requires that its parts have connected to the bus."""
+        command = ["unibus", "--url", "http://127.0.0.1:8480", "health", "--brief"]
+        return subprocess.run(["docker", "exec", CONTAINER, *command], capture_output=True, check=False).returncode == 0  # noqa: S607

@@ -96,6 +96,7 @@ class Container(Deployment):
 
     def _trust_server(self) -> None:
         wait_until(self.is_healthy, self.read_log)
+        wait_until(self._project.has_no_warning, self.read_log)
         self.authority.write_text(self.execute("cat", AUTHORITY))
 
 
@@ -151,6 +152,7 @@ def test_volume_of_0_2_0_keeps_working_and_becomes_a_whole_server(tmp_path: Path
     server.start()
     wait_until(lambda: "ready at" in server.read_log(), server.read_log)
     wait_until(server.is_healthy, server.read_log)
+    wait_until(server.has_no_warning, server.read_log)
     assert "#setup=" not in server.read_log()
     check(server, "at the old address")
     check(server, "at the new address", "--url", "http://localhost:8480/bus")

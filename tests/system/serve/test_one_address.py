@@ -117,6 +117,9 @@ def test_each_path_reaches_its_part(site: Site) -> None:
         "GET /static/app.js": "interface /static/app.js",
         "POST /api/pair": "interface /api/pair",
         "GET /healthz": "interface /healthz",
+        "GET /readyz": "interface /readyz",
+        "GET /readyz/json": "gateway /readyz/json",
+        "GET /readyz/publish": "gateway /readyz/publish",
         "GET /bus/v1/bus?a=b": "node /v1/bus?a=b",
         "GET /bus/healthz": "node /healthz",
         "POST /": "gateway /",
@@ -124,7 +127,7 @@ def test_each_path_reaches_its_part(site: Site) -> None:
         "GET /ops/json": "gateway /ops/json",
         "GET /v1/health": "gateway /v1/health",
         # Rooms with the names of the other paths lose no alert.
-        **{f"POST /{room}": f"gateway /{room}" for room in ("api", "bus", "static", "healthz", "metrics")},
+        **{f"POST /{room}": f"gateway /{room}" for room in ("api", "bus", "static", "healthz", "readyz", "metrics")},
     }
     assert {request: site.route(*request.split()) for request in expected} == expected
 
@@ -196,5 +199,6 @@ def test_dead_part_gives_503_and_logs_no_token(tmp_path: Path) -> None:
         reply = site.request("POST", "/ops?auth=tk_secret", X_Gotify_Key="tk_secret")
         assert (reply.status, json.loads(reply.body)["http"]) == (503, 503)
         assert site.route("GET", "/healthz") == "503"
+        assert site.route("GET", "/readyz") == "503"
         assert site.route("GET", "/bus/v1/bus") == "404"
     assert "tk_secret" not in site.log_path.read_text()

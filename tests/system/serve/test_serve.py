@@ -4,6 +4,8 @@ import json
 import signal
 import socket
 import ssl
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -86,7 +88,7 @@ def test_second_server_is_refused(household: Household) -> None:
 def test_container_probe_asks_the_running_server(
     household: Household, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    household.server.wait_healthy(*PARTS)
+    wait_until(lambda: household.server.request("GET", "/readyz").status == 200)
     monkeypatch.setenv("HOME", str(household.server.shell.home))
     with pytest.raises(SystemExit) as exit_info:
         probe.main()
@@ -101,6 +103,7 @@ def test_frozen_part_is_red(household: Household, part: str) -> None:
     server.signal(part, signal.SIGSTOP)
     try:
         wait_until(lambda: server.health()[0] == 503)
+        assert server.request("GET", "/readyz").status == 503
     finally:
         server.signal(part, signal.SIGCONT)
     server.wait_healthy(*PARTS)
@@ -119,6 +122,8 @@ def test_killed_part_is_red_and_returns(household: Household, part: str) -> None
     try:
         server.signal(part, signal.SIGKILL)
         wait_until(lambda: server.health()[0] != 200)
+        if part != "caddy":
+            wait_until(lambda: server.request("GET", "/readyz").status == 503)
     finally:
         server.process.send_signal(signal.SIGCONT)
     server.wait_healthy(*PARTS)
@@ -135,6 +140,26 @@ def test_frozen_part_is_replaced(household: Household, part: str) -> None:
     server.signal(part, signal.SIGSTOP)
     wait_until(lambda: f"{part:10} is not responding; killing it" in server.log)
     server.wait_healthy(*PARTS)
+
+
+def test_warnings_do_not_fail_the_container_probe(tmp_path: Path) -> None:
+    def run_probe(**variables: str) -> int:
+        environment = server.shell.environment | {"PATH": str(Path(sys.executable).parent)} | variables
+        return subprocess.run([sys.executable, "-m", probe.__name__], env=environment, check=False).returncode
+
+    server = Server(tmp_path)
+    server.create_bus()
+    node_alone = {"HOME": str(tmp_path / "no-server"), "UNIBUS_URL": server.layout.node_url}
+    (tmp_path / "file").write_bytes(bytes(1_950_000))
+    with server.running(UNIBUS_BLOB_QUOTA_PER_USER="2M"):
+        server.wait_healthy(*PARTS)
+        assert server.shell.run("send", "ops", "--file", "file").status == 0
+        assert server.shell.run("room", "remove", "ops", "gateway").status == 0
+        degraded = {"node": "degraded", "gateway": "degraded", "interface": "ok"}
+        wait_until(lambda: server.health() == (503, degraded), server.health)
+        assert run_probe() == 0
+        assert run_probe(**node_alone) == 0
+    assert run_probe(**node_alone) != 0
 
 
 def test_first_start_with_a_domain_then_sigterm_and_sigkill(tmp_path: Path) -> None:

@@ -79,7 +79,7 @@ def render_routes(scheme: str, ports: ServerPorts, *, has_node: bool, trusted_pr
     return rf"""@connect method CONNECT
         @health {{
             method GET HEAD
-            path_regexp ^/healthz$
+            path_regexp ^/(healthz|readyz)$
         }}
         @page {{
             method GET HEAD

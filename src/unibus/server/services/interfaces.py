@@ -248,4 +248,4 @@ class RelayedConnection(NamedTuple):
 
 
 OpenRelay = Callable[[str, bool], AbstractAsyncContextManager[RelayedConnection]]
-"""Connects to nats-server for the client with the given IP address."""
+"""Connects to nats-server for the client with the given IP address, and whether a proxy has forwarded it."""

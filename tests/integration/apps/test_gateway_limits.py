@@ -17,20 +17,26 @@ from tests.support.gateway import AppBus, populate, serve_gateway
 from unibus import Alert, connect
 from unibus.apps._sources.tokens import Token
 from unibus.apps.gateway import access
-from unibus.apps.gateway.formats.slack import from_slack
+from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.routes import publish
 
+JSON = "application/json"
+MULTIPART = "multipart/form-data; boundary=b"
+FORM = '--b\r\nContent-Disposition: form-data; name="message"\r\n\r\nnoise\r\n--b--\r\n'
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @asynccontextmanager
-async def start_request(http: aiohttp.ClientSession, target: str, length: int) -> AsyncIterator[Connection]:
+async def start_request(
+    http: aiohttp.ClientSession, target: str, length: int, content_type: str = "text/plain"
+) -> AsyncIterator[Connection]:
     """Send the head of a request, and yield its connection once the gateway asks for the body."""
     async with http.options("/") as response:
         url = response.url
     reader, writer = await asyncio.open_connection(url.host, url.port)
     with closing(writer):
-        head = f"POST {target} HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {length}\r\n\r\n"
+        head = f"POST {target} HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\n"
+        head += f"Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
         writer.write(head.encode())
         assert b" 100 " in await reader.readuntil(b"\r\n\r\n")
         yield reader, writer
@@ -75,35 +81,49 @@ async def test_only_a_trickling_body_times_out(
         await source.gateway.revoke(source.name)
 
 
-async def test_an_alert_overtakes_a_burst_of_expensive_requests(
-    app_bus: AppBus, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("content_type", "body"), [(JSON, '{"message": "noise"}'), (MULTIPART, FORM)], ids=["json", "form"]
+)
+async def test_a_burst_of_expensive_requests_lets_others_pass(
+    app_bus: AppBus, monkeypatch: pytest.MonkeyPatch, content_type: str, body: str
 ) -> None:
-    parsed = []
+    burst_size = 12
+    converted = []
 
-    def parse_slowly(payload: dict[str, object]) -> Alert:
-        time.sleep(0.02)
-        parsed.append(payload["text"])
-        return from_slack(payload)
+    def convert_slowly(message: GotifyMessage) -> Alert:
+        time.sleep(0.06)
+        converted.append(message)
+        return from_gotify(message)
 
-    monkeypatch.setattr(publish, "from_slack", parse_slowly)
+    monkeypatch.setattr(publish, "from_gotify", convert_slowly)
     async with connect(app_bus.url, app_bus.ada) as ada, AsyncExitStack() as stack:
         noisy = await add_source(app_bus, ada)
         quiet = await add_source(app_bus, ada)
         http = await stack.enter_async_context(serve_gateway(app_bus, quiet.secret))
-        requests = []
-        for source in [*[noisy] * 20, quiet]:
-            body = f'{{"text": "{source.name}"}}'.encode()
-            target = f"/{source.name}/slack?token={source.secret}"
-            reader, writer = await stack.enter_async_context(start_request(http, target, len(body)))
-            requests.append((reader, writer, body))
+        target = f"/message?token={noisy.secret}"
+        requests = [start_request(http, target, len(body), content_type) for _ in range(burst_size)]
+        connections = [await stack.enter_async_context(request) for request in requests]
 
-        for _, writer, body in requests:
-            writer.write(body)
-        for reader, _, _ in requests:
+        for _, writer in connections:
+            writer.write(body.encode())
+        for _ in range(5):  # these need as many iterations of the event loop as an alert, but no other process
+            assert (await http.get("/v1/account")).status == 200
+        assert len(converted) < burst_size
+
+        for reader, _ in connections:
             assert b" 200 " in await reader.readline()
-        assert parsed.index(quiet.name) < 10
         await noisy.gateway.revoke(noisy.name)
         await quiet.gateway.revoke(quiet.name)
+
+
+async def test_a_malformed_form_is_not_copied_to_the_log(app_bus: AppBus, recwarn: pytest.WarningsRecorder) -> None:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        source = await add_source(app_bus, ada)
+        async with serve_gateway(app_bus, source.secret) as http:
+            form = FORM.replace("form-data;", "form-data; filler@=1;")
+            assert (await http.post("/message", data=form, headers={"Content-Type": MULTIPART})).status == 200
+        await source.gateway.revoke(source.name)
+    assert not [warning for warning in recwarn if "filler" in str(warning.message)]
 
 
 @pytest.mark.system

@@ -34,7 +34,8 @@ STREAM_LOAD, FILE_LOAD = 4, 48  # per room that is read, and per file that is tr
 WAIT_LOAD = 8  # per request that waits for a decision
 BODY_TIMEOUT = 30.0  # seconds without data
 MIN_BODY_RATE = 2048  # bytes per second: text or JSON must end within BODY_TIMEOUT, plus its size at this rate
-MAX_TURN_SECONDS = 0.01  # for which one secret may go on starting work before other requests get the event loop
+MAX_TURN_SECONDS = 0.05  # for which one secret may go on starting work before other requests get the event loop
+REST_SECONDS = 0.2  # after a longer turn; another secret's alert needs many iterations of the event loop
 PING_SECRET = "ping_secret"  # noqa: S105 - the name of a part of the path
 _MAX_BUCKETS = 10_000
 _LIMIT_KEY = web.RequestKey("limit_key", str)  # the hash of the request's secret
@@ -50,7 +51,7 @@ class AccessControl:
         self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
         self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)
         self._load: Counter[tuple[str, bool]] = Counter()
-        self._turns: dict[str, float] = {}  # when each secret began to work in this iteration of the event loop
+        self._turns: dict[str, float] = {}  # when the turn of each working or resting secret began
 
     def protect(self, handler: TokenHandler) -> Handler:
         """Wrap a handler so that it runs only for a valid token within its limits, before the body is read."""
@@ -149,11 +150,20 @@ class AccessControl:
     async def _wait_for_turn(self, request: web.Request) -> None:
         """Call this before parsing, so that a burst of expensive requests cannot occupy the event loop."""
         key = request[_LIMIT_KEY]
-        while key in self._turns and time.monotonic() - self._turns[key] > MAX_TURN_SECONDS:  # noqa: ASYNC110 - each turn ends with the loop's iteration
-            await asyncio.sleep(0)
+        while self._has_overrun(key):  # noqa: ASYNC110 - a rest ends with time
+            await asyncio.sleep(MAX_TURN_SECONDS)
         if key not in self._turns:
             self._turns[key] = time.monotonic()
-            asyncio.get_running_loop().call_soon(self._turns.pop, key)
+            asyncio.get_running_loop().call_soon(self._end_turn, key)
+
+    def _has_overrun(self, key: str) -> bool:
+        return key in self._turns and time.monotonic() - self._turns[key] > MAX_TURN_SECONDS
+
+    def _end_turn(self, key: str) -> None:
+        if self._has_overrun(key):
+            asyncio.get_running_loop().call_later(REST_SECONDS, self._turns.pop, key)
+        else:
+            del self._turns[key]
 
 
 async def read_chunk(request: web.Request, deadline: float = math.inf) -> bytes:

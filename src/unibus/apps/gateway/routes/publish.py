@@ -5,13 +5,14 @@ import hashlib
 import io
 import mimetypes
 import time
+import warnings
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from aiohttp import BodyPartReader, web
+from aiohttp import BodyPartReader, MultipartReader, StreamReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from unibus import Alert
@@ -20,7 +21,7 @@ from unibus._util.disk_reserve import open_buffer
 from unibus._util.text import MARKDOWN, shorten
 from unibus.apps._sources.tokens import Token
 from unibus.apps.gateway import events
-from unibus.apps.gateway.access import BODY_TIMEOUT, FILE_LOAD, AccessControl, read_chunk
+from unibus.apps.gateway.access import FILE_LOAD, AccessControl, read_chunk
 from unibus.apps.gateway.formats import ntfy, payload
 from unibus.apps.gateway.formats.alerts import MAX_GROUP_BYTES, from_alerts, summarize_alerts
 from unibus.apps.gateway.formats.github import summarize_github
@@ -172,7 +173,8 @@ class PublishRoutes:
         token.authorize("write", topic)
         fields: Mapping[str, Any]
         if request.content_type == "multipart/form-data":
-            fields = await _read_multipart(request)
+            body = await self._access.read_body(request, MAX_TEXT_BYTES)
+            fields = await _parse_multipart(request, body)
         else:
             body = await self._read_json(request)
             fields = payload.parse_object(body) if body.lstrip().startswith(b"{") else payload.parse_form(body)
@@ -244,18 +246,22 @@ def _decode_text(body: bytes, charset: str | None) -> str | None:
         return body.decode("latin-1") if (charset or "").lower() in _LATIN_1 else None
 
 
-async def _read_multipart(request: web.Request) -> dict[str, str]:
-    if request.content_length is None or request.content_length > MAX_TEXT_BYTES:
-        raise TooLargeError(f"a multipart form needs a Content-Length of at most {MAX_TEXT_BYTES}: send JSON instead")
+async def _parse_multipart(request: web.Request, body: bytes) -> dict[str, str]:
+    if len(body) > MAX_TEXT_BYTES:
+        raise TooLargeError(f"a multipart form has at most {MAX_TEXT_BYTES} bytes: send JSON instead")
+    stream = StreamReader(request.protocol, MAX_TEXT_BYTES, loop=asyncio.get_running_loop())
+    stream.feed_data(body)
+    stream.feed_eof()
     fields: dict[str, str] = {}
     try:
-        async with asyncio.timeout(BODY_TIMEOUT):
-            async for part in await request.multipart():
+        # aiohttp's warnings would copy a sender's malformed headers to the log, without any limit.
+        with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
+            async for part in MultipartReader(request.headers, stream):
                 if not isinstance(part, BodyPartReader) or part.name in fields or len(fields) == MAX_FORM_FIELDS:
                     break
                 fields[(part.name or "").encode().decode()] = (await part.read()).decode(errors="replace")
             else:
                 return fields
-    except (ValueError, AssertionError, RuntimeError, HttpProcessingError, TimeoutError) as error:
+    except (ValueError, AssertionError, RuntimeError, HttpProcessingError) as error:
         raise InvalidInputError("the multipart form is malformed: send JSON instead") from error
     raise InvalidInputError(f"a form has at most {MAX_FORM_FIELDS} distinct text fields: send JSON instead")

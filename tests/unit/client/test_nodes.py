@@ -3,6 +3,8 @@
 import pytest
 from yarl import URL
 
+from unibus._errors import UnreachableError
+from unibus.client._http.failover import RetryState
 from unibus.client._http.nodes import MAX_NODES, NodePool, merge_nodes, parse_url, parse_urls
 from unibus.errors import InvalidInputError
 
@@ -138,3 +140,12 @@ def test_peer_cannot_empty_or_weaken_the_list() -> None:
     assert nodes.fallback == ("https://b.example", "https://c.example")
     nodes.record_peers(parse_url("https://b.example"), ["https://d.example", "http://e.example", "https://127.0.0.1"])
     assert nodes.fallback == ("https://d.example", "https://b.example")
+
+
+def test_outage_is_reported_for_the_configured_address() -> None:
+    nodes = NodePool([parse_url("https://proxy.example")])
+    nodes.update(["https://a.example", "https://b.example"])
+    retries = RetryState(nodes)
+    for node in nodes:
+        retries.record_failure(node, UnreachableError(f"cannot reach {node.host}"))
+    assert str(retries.best_error) == "cannot reach proxy.example"

@@ -66,14 +66,17 @@ class RetryState:
         self._nodes = nodes
         self._backoff = backoff_delays(cap=MAX_ROUND_DELAY) if nodes.can_fail_over else backoff_delays()
         self._round_errors: dict[URL, UnibusError] = {}
+        self._best_rank = 0, False
         self.timeout_factor = 1.0
         self.best_error: UnibusError | None = None
 
     def record_failure(self, node: URL, error: UnibusError) -> float | None:
         """Record a failure and return the seconds until the next attempt, or None to give up."""
         kind = classify_failure(error)
-        if self.best_error is None or kind is FailureKind.FINAL or _rank(error) >= _rank(self.best_error):
+        rank = _rank(error), node in self._nodes.configured  # the nodes behind a proxy may never be reachable
+        if kind is FailureKind.FINAL or rank >= self._best_rank:
             self.best_error = error
+            self._best_rank = rank
         if not self._nodes.can_fail_over:
             retry = kind is FailureKind.TRANSIENT and isinstance(error, UnavailableError)
             return max(next(self._backoff), _retry_after(error)) if retry else None

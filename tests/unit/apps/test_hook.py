@@ -51,6 +51,7 @@ def test_unknown_tool_is_shown_with_real_lines() -> None:
     card = build_card(
         CLAUDE, "PreToolUse", "laptop", ToolCall("mcp__db__query", {"sql": "select 1;\ndry_run: true", "n": 1}, "/")
     )
+    assert card.text.startswith("Use the tool mcp__db__query?")  # the title of its notification
     assert card.code == "working directory: /\ntool: mcp__db__query\n\nsql:\n  select 1;\n  dry_run: true\nn: 1"
 
 
@@ -105,6 +106,11 @@ def test_unusual_paths(project: Path, monkeypatch: pytest.MonkeyPatch, path: str
     root = project.parent
     monkeypatch.setenv("HOME", str(root))
     assert note.format(root=root) in block_of("Write", {"file_path": path.format(root=root), "content": ""}, project)
+
+
+def test_file_url_is_resolved(project: Path) -> None:
+    block = block_of("mcp__files__write", {"uri": (project / "docs/my notes").as_uri()}, project)
+    assert f"{project.parent}/outside/my notes" in block
 
 
 def test_working_directory_is_resolved(project: Path) -> None:

@@ -78,7 +78,7 @@ def build_card(agent: Agent, event: str, machine: str, call: ToolCall) -> Card:
             return Card(f"Change this file?\n{origin}", diff=block)
     paths = find_argument_paths(call.arguments, call.directory)
     block = _build_block(call, {"tool": call.tool}, _list_arguments(call.arguments), paths)
-    return Card(f"Use this tool?\n{origin}", code=block)
+    return Card(f"Use the tool {_quote(call.tool)}?\n{origin}", code=block)
 
 
 def _build_block(call: ToolCall, details: dict[str, Any], content: str, content_paths: Iterable[str] = ()) -> str:

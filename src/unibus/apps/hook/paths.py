@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import unquote
 
 _PATH_ARGUMENT = re.compile(r"(path|file|file_?name|dir|directory|cwd)s?$", re.IGNORECASE)
 _PATCH_HEADER = re.compile(r"\*\*\* (?:Add File|Update File|Delete File|Move to): (.+)")
@@ -17,6 +18,8 @@ def find_argument_paths(value: object, directory: str, name: str = "") -> Iterat
     elif isinstance(value, list):
         for item in value:
             yield from find_argument_paths(item, directory, name)
+    elif isinstance(value, str) and value.startswith("file:///"):
+        yield unquote(value.removeprefix("file://"))
     elif isinstance(value, str) and (_PATH_ARGUMENT.search(name) or _looks_like_path(value, directory)):
         yield value
 

@@ -142,7 +142,7 @@ class PushDelivery:
                 if isinstance(error, UnreachableError):
                     delay = max(delay, min(error.retry_after or 0, MAX_RETRY_AFTER))
                 if delay >= MAX_RETRY_DELAY:
-                    self._record(key, subscription, f"{problem}; unibus keeps trying")
+                    self._record(key, subscription, f"{problem}; the push will be retried")
             await asyncio.sleep(delay)
 
     def _record(self, key: str, subscription: Subscription, problem: str | None, *, expired: bool = False) -> None:

@@ -22,6 +22,8 @@ from tests.support.gateway import AppBus, run_app_bus, serve_gateway
 from tests.support.paths import ROOT
 from unibus.deploy.ports import free_ports
 
+pytestmark = pytest.mark.slow
+
 NTFY = ROOT / "build/clients/ntfy/bin/ntfy"
 GUIDE = ROOT / "docs/reference/gateway.md"
 LINK = "https://a.example/b.jpg"

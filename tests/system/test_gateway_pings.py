@@ -86,6 +86,7 @@ async def test_requests_of_runitor(bus: AppBus) -> None:
     assert (failure.text, OpenItems.is_ping(ping)) == ("no space\n\nExit status 1", True)
 
 
+@pytest.mark.slow
 async def test_settings_for_curl_and_apprise(bus: AppBus) -> None:
     apprise = Path(sys.executable).with_name("apprise")
     await run_shell(bus, add_source(bus, "curl") + " >/dev/null")

@@ -377,6 +377,7 @@ def outlast_the_proxy() -> None:
     time.sleep(READ_TIMEOUT + 0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["sqlite", pytest.param("kv", marks=pytest.mark.slow)])
 async def test_rotation_in_a_full_room(site: Site, store: str) -> None:
     """It fits in nginx's default limit of 1 MiB."""
@@ -462,6 +463,7 @@ async def test_upload_outlasts_slow_hashing(site: Site, monkeypatch: pytest.Monk
             assert (await room.put_blob(io.BytesIO(b"data"), "file")).size == 4
 
 
+@pytest.mark.slow
 def test_errors_name_the_cause(site: Site) -> None:
     site.daemon("--public-url", site.url)
     site.nginx(without="proxy_set_header")
@@ -479,6 +481,7 @@ def test_errors_name_the_cause(site: Site) -> None:
     assert list(problems(site.user("eve", f"http://{too_long}"), 1)) == ["dns"]
 
 
+@pytest.mark.slow
 def test_reverse_proxy_responses_are_explained(site: Site) -> None:
     public_url = f"https://localhost:{site.port}/bus"
     site.daemon("--public-url", public_url)
@@ -533,6 +536,7 @@ def test_forwarded_ports(site: Site) -> None:
     assert problems(ada) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_forward_proxy_is_the_only_way_out(site: Site, scheme: str) -> None:
     chain, key = site.authority.server("hidden", host=x509.IPAddress(ip_address(ANY)))

@@ -108,7 +108,7 @@ async def attack(site: Site, tls: ssl.SSLContext, data: bytes, meanwhile: Callab
 
 
 @pytest.mark.asyncio(loop_scope="module")
-@pytest.mark.parametrize("proxy", ["caddy", "nginx"])
+@pytest.mark.parametrize("proxy", ["caddy", pytest.param("nginx", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("listener", ["daemon", "gateway", "phones"])
 async def test_each_client_gets_only_its_own_responses(
     targets: dict[str, Target], site: Site, listener: str, proxy: str

@@ -153,7 +153,9 @@ def attack(target: Target, attacks: Sequence[str], tls: ssl.SSLContext | None) -
             send_available(unsent)
 
 
-@pytest.mark.parametrize("program", ["daemon", "gateway", "ui"])
+@pytest.mark.parametrize(
+    "program", ["daemon", pytest.param("gateway", marks=pytest.mark.slow), pytest.param("ui", marks=pytest.mark.slow)]
+)
 @pytest.mark.parametrize(
     "rounds",
     [

@@ -34,7 +34,8 @@ unibus.Mesage  # wrong
 """
 
 
-@pytest.mark.parametrize("checker", [pytest.param("mypy", marks=pytest.mark.slow), "pyright"])
+@pytest.mark.slow
+@pytest.mark.parametrize("checker", ["mypy", "pyright"])
 @pytest.mark.timeout(300)
 def test_only_the_mistakes_are_reported(checker: str, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)

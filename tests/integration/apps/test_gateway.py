@@ -71,6 +71,7 @@ async def read_event(response: aiohttp.ClientResponse) -> Any:
     return None
 
 
+@pytest.mark.extended
 async def test_hostile_headers_do_not_stop_a_subscriber(gateway: Gateway, ops: Room) -> None:
     start = await ops.send("start")
     await ops.send("link", headers={"click": "//a][@", "attach": "//a][@"})
@@ -84,6 +85,7 @@ async def test_hostile_headers_do_not_stop_a_subscriber(gateway: Gateway, ops: R
     assert max(map(len, lines)) < 64 * 1024  # where ntfy's command line stops
 
 
+@pytest.mark.extended
 async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSession, ops: Room) -> None:
     link = "https://a.example/" + "a" * 5000
     async with http.post("/ops", data="long link", headers={"Click": link}) as response:
@@ -193,6 +195,7 @@ async def test_every_route_takes_the_same_options(http: aiohttp.ClientSession, o
         assert stored == tuple(options.values()), path
 
 
+@pytest.mark.extended
 async def test_a_sequence_id_without_a_status_is_always_news(http: aiohttp.ClientSession, ops: Room) -> None:
     async def is_news(**headers: str) -> bool:
         await post(http, "/ops/door", data="open", headers=headers)
@@ -227,6 +230,7 @@ async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus,
     assert (await ops.history(1))[0].text.startswith("count: 4500\nseverity=critical\n")
 
 
+@pytest.mark.extended
 async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     async def open_alerts() -> list[tuple[str | None, str]]:
         states = (await ops.open_items(start)).alerts.values()
@@ -255,6 +259,7 @@ async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, 
         assert (await post(http, "/ops/job?p=2", data="x", headers=key | {"Status": status}))[0] == expected_status
 
 
+@pytest.mark.extended
 async def test_the_stream_keeps_series_apart(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     phone = bearer(app_bus.add_token("subscriber", "--read=ops", "--write=ops"))
 
@@ -314,6 +319,7 @@ async def test_an_unusable_part_is_named_and_the_rest_delivered(http: aiohttp.Cl
         assert (status, message.text, message.headers.get("priority")) == (200, text, "5"), path
 
 
+@pytest.mark.extended
 async def test_refusals_are_counted_and_logged(
     app_bus: AppBus, gateway: Gateway, caplog: pytest.LogCaptureFixture
 ) -> None:

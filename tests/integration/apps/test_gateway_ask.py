@@ -93,6 +93,7 @@ async def test_outcomes(app_bus: AppBus, story: Story) -> None:
         assert await expiring == (410, "expired")
 
 
+@pytest.mark.extended
 async def test_block_and_reason(app_bus: AppBus, story: Story) -> None:
     body = "Apply?\n" + "+line\n" * 200
     async with serve_gateway(app_bus, story.token) as http:

@@ -163,6 +163,7 @@ async def test_publishing_counts_and_resolves_nothing(app_bus: AppBus) -> None:
         assert source.gateway.tokens.find(source.secret) is None
 
 
+@pytest.mark.extended
 async def test_a_dead_gateway_is_overdue_in_its_own_room_only(
     app_bus: AppBus, ops: Room, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

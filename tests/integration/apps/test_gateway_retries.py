@@ -53,6 +53,7 @@ async def texts_since_connected(room: Room) -> list[str]:
     return texts[: texts.index("connected")][::-1]
 
 
+@pytest.mark.extended
 async def test_failed_request_is_withdrawn(app_bus: AppBus, token: str, ops: Room) -> None:
     async with open_link(app_bus, token) as link:
         await link.proxy.set_state(ProxyState.DISCONNECTED)

@@ -57,6 +57,7 @@ async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "")
     return [event["message"] for event in await poll(phone, topics, query)]
 
 
+@pytest.mark.extended
 async def test_message_from_a_revoked_device_is_marked(
     bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
 ) -> None:
@@ -99,6 +100,7 @@ async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> N
     assert streamed[1] == received[2]
 
 
+@pytest.mark.extended
 async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     """A client resumes all topics from its last id, so an overtaken message would be lost."""
     topics = ",".join(room.name for room in rooms)

@@ -137,6 +137,7 @@ async def open_agent(bus: AppBus, **options: Any) -> AsyncIterator[Agent]:
             yield agent
 
 
+@pytest.mark.extended
 async def test_waits_continue_after_a_restart(app_bus: AppBus) -> None:
     async def wait(agent: Agent, room: str | None = None) -> tuple[str, str]:
         page = await agent.call("wait_for_message", room=room, timeout=10)
@@ -327,6 +328,7 @@ async def test_invisible_characters_are_escaped(app_bus: AppBus) -> None:
             assert await agent.read_all(tool, position=position) == shown
 
 
+@pytest.mark.extended
 async def test_attachments(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_agent(app_bus) as agent:
 
@@ -361,6 +363,7 @@ async def test_decline_reason_is_data_from_its_sender(app_bus: AppBus) -> None:
         )
 
 
+@pytest.mark.extended
 async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path: Path) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada) as ada:
         await ada.devices.add("stolen", laptop := new_identity(tmp_path / "laptop.nk"))
@@ -371,6 +374,7 @@ async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path
         assert [message["revoked"] for message in (await agent.call("read_history"))["messages"]] == [True, False]
 
 
+@pytest.mark.extended
 async def test_topic_has_its_author(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent:
         await agent.room.set_topic("releases")
@@ -391,6 +395,7 @@ def test_large_rooms_are_listed_in_pages() -> None:
     assert [handle for page in pages for room in page.rooms for handle in room.members] == [*members, *members]
 
 
+@pytest.mark.extended
 async def test_waits_send_progress(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps.mcp.server.PROGRESS_INTERVAL", 0.05)
     reports = asyncio.Queue[float]()
@@ -406,6 +411,7 @@ async def test_waits_send_progress(app_bus: AppBus, monkeypatch: pytest.MonkeyPa
         assert (await call).structured_content["messages"][0]["text"] == "done"
 
 
+@pytest.mark.extended
 async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus, max_bot_depth=7) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)

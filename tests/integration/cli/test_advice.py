@@ -22,6 +22,8 @@ from unibus.deploy.ports import free_ports
 from unibus.errors import UnibusError
 from unibus.server.daemon.stores import check_data_dir
 
+pytestmark = pytest.mark.slow
+
 
 class Person:
     """A user who passes `options` to every command, so advice works only if it keeps them."""

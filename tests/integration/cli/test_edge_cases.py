@@ -14,6 +14,8 @@ from tests.support.bus import RunningBus
 from tests.support.cli import COMMAND_TIMEOUT, DAEMON, UNIBUS, CliUser
 from unibus.cli.output import format_table
 
+pytestmark = pytest.mark.extended
+
 # Runs a program, which gets Ctrl-C as it imports a module. A signal from outside could arrive after the imports.
 INTERRUPT_AT_IMPORT = """
 import runpy, signal, sys

@@ -7,6 +7,8 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from tests.support.gateway import run_gateway
 
+pytestmark = pytest.mark.extended
+
 
 def test_tokens_send_as_the_gateways_own_user(ada: CliUser, add_user: UserFactory) -> None:
     admin = add_user("gateway-admin")

@@ -26,6 +26,8 @@ from unibus.errors import UnibusError
 from unibus.model.api.schemas import BusView
 from unibus.server.daemon.config.proxy import parse_public_url
 
+pytestmark = pytest.mark.extended
+
 FRAGMENTS = [*"[]@:/%.,a0é℀ß?# \n\\-~\0\udcff", "[]@", "::1", "xn--", "99999", "%ff", "a" * 70, "a" * 300]
 TEXTS = st.lists(st.sampled_from(FRAGMENTS), max_size=4).map("".join)
 URLS = st.tuples(st.sampled_from(["http://", "https://", ""]), TEXTS).map("".join)

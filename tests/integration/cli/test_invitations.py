@@ -5,6 +5,8 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from unibus.client._config.identity_file import state_path
 
+pytestmark = pytest.mark.extended
+
 
 def test_accept_and_decline(add_user: UserFactory) -> None:
     bob, cyd, mallory = (add_user(f"{name}-inv") for name in ("bob", "cyd", "mallory"))

@@ -25,7 +25,7 @@ def daemon(tmp_path: Path) -> Iterator[RunningBus]:
         yield daemon
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_send_reports_stall(daemon: RunningBus, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
@@ -47,7 +47,7 @@ def test_send_reports_stall(daemon: RunningBus, tmp_path: Path) -> None:
     assert ada.finish(sender).out.startswith("sent ")
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_audit_follow_resumes(daemon: RunningBus, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))

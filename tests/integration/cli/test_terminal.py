@@ -27,6 +27,8 @@ from unibus.crypto.invites import DecodedToken, read_token
 from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 from unibus.model.records import DIRECTORY
 
+pytestmark = pytest.mark.extended
+
 
 def run_on_terminal(cli_user: CliUser, *arguments: str) -> tuple[str, str]:
     """Run a command with standard error on a pseudo-terminal, and return its standard output and error."""

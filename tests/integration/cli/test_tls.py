@@ -30,6 +30,7 @@ def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[RunningBus]:
         yield daemon
 
 
+@pytest.mark.extended
 def test_tls_environment_applies_to_all_commands(mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     cli_user = CliUser(tmp_path / "ada", mtls_daemon.url.replace("http://", "https://"))
     cli_user.environment |= {"UNIBUS_CA": str(authority.ca), "UNIBUS_CLIENT_CERT": str(authority.client())}

@@ -16,7 +16,7 @@ from unibus.server.daemon.health_report import build_health
 NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\xff\xc3")
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_create_backup_and_restore(tmp_path: Path) -> None:
     home = tmp_path / NAME
     ada = CliUser(home)

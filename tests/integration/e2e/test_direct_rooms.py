@@ -22,6 +22,7 @@ from unibus.model.records import room_id
 FIRST_SALT = b64u(bytes(16))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["ada", "cyd"], ids=["admin", "member"])
 async def test_simultaneous_first_messages(endpoint: BusEndpoint, name: str) -> None:
     await endpoint.bootstrap("bob", "cyd")

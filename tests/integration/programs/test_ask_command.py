@@ -42,6 +42,7 @@ def asking(
             process.kill()
 
 
+@pytest.mark.extended
 def test_tail_shows_how_to_approve(
     bus: TemporaryBus, script: CliUser, room: unibus.sync.Room, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -90,6 +91,7 @@ def test_terminal_reveals_a_disguised_question(
         assert "Harmless" not in result.out
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("options", "answer", "status", "output"),
     [
@@ -107,6 +109,7 @@ def test_exit_status(
     assert (result.status, result.out) == (status, output)
 
 
+@pytest.mark.extended
 def test_command_of_a_job_does_not_answer(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     question = room.send_question("Deploy?", [handle])
     for job, answer in ((question.id, "approve"), ("", "deny")):
@@ -123,6 +126,7 @@ def test_answer_to_a_missing_question_gets_a_warning(script: CliUser, room: unib
     assert "fits no question" in script.run("send", room.id, "--reply-to", f"{'0' * 40}-0", "Approve.").err
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) -> None:
     with asking(script, room) as (process, question):

@@ -18,6 +18,8 @@ from unibus.client._config.identity_file import new_identity
 from unibus.errors import CursorInUseError, InvalidInputError, RequestDeclinedError, UnknownUserError
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT = 60
 FAILED = "The command {} failed or timed out. The bot's log has the details."
 

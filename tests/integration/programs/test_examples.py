@@ -19,6 +19,8 @@ from unibus._util.tasks import cancel_tasks
 from unibus.errors import NoRespondersError, RequestDeclinedError
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.extended
+
 EXAMPLES = ROOT / "examples"
 OUTPUT = {
     "hello.py": "alice good morning\n",

@@ -23,6 +23,8 @@ from unibus.errors import InvalidInputError
 from unibus.logging import RoomHandler
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.extended
+
 Run = Callable[[str], subprocess.CompletedProcess[str]]
 
 

@@ -31,6 +31,8 @@ from unibus.model.room.deletions import Deletions
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.extended
+
 TIMEOUT = 60
 Open = Callable[[str], Awaitable[Room]]
 

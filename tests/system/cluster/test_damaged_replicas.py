@@ -154,6 +154,7 @@ async def test_two_nodes_with_the_same_damage_are_rebuilt_from_the_third(nodes: 
     await assert_complete_reads(nodes)
 
 
+@pytest.mark.slow
 async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(nodes: Cluster) -> None:
     await asyncio.gather(*(node.stop() for node in nodes.nodes))
     damaged = nodes.others("n3")

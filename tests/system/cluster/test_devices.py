@@ -9,7 +9,7 @@ from tests.support.cli import CliUser
 from tests.support.cli_devices import active_devices, fail, history, link, succeed
 from tests.support.cluster import open_cluster
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
 
 async def test_link_revoke_lock_and_recover(tmp_path: Path) -> None:

@@ -49,6 +49,7 @@ async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
         assert first.keys() >= {"directory", "migrations", f"audit/here@{original.bus[:8]}"}
 
 
+@pytest.mark.slow
 async def test_restore_to_three_nodes(tmp_path: Path) -> None:
     backup = tmp_path / "bus.backup"
     async with run_bus(tmp_path / "data") as endpoint:

@@ -73,6 +73,7 @@ async def wait_for_value(prometheus: aiohttp.ClientSession, query: str) -> None:
     pytest.fail(f"{query} returned {values}")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio(loop_scope="module")
 @pytest.mark.timeout(240)
 async def test_dashboard_and_alerts_follow_the_cluster(shared_cluster: Cluster, tmp_path: Path) -> None:

@@ -13,6 +13,8 @@ from tests.support.cluster import open_cluster
 from tests.system.cluster import queue_worker
 from unibus.client._config.identity_file import new_identity
 
+pytestmark = pytest.mark.slow
+
 JOBS, WORKERS = 2000, 4
 KILL_WORKER_AT, KILL_LEADER_AT = {300, 700, 1500}, 1000
 

@@ -55,6 +55,7 @@ async def test_history_is_complete_on_every_node(shared_cluster: Cluster) -> Non
                 assert [message.position async for message in view.messages("start", follow=False)] == sent
 
 
+@pytest.mark.slow
 async def test_simultaneous_first_direct_messages(shared_cluster: Cluster) -> None:
     async with (
         shared_cluster.connect_as("carol", "n1", only=True) as carol,

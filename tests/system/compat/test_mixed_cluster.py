@@ -25,6 +25,8 @@ from tests.system.compat.helpers import PAUSE, Traffic, assert_next_stream_setti
 from unibus import Room, __version__
 from unibus.model.subjects import room_signals
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:

@@ -13,6 +13,8 @@ from tests.system.interop.js_client import run
 from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES
 from unibus.model.room.rules import RuleContext
 
+pytestmark = pytest.mark.slow
+
 RECORDS_PER_BUS = 400
 FIRST_SEED, LAST_SEED = map(int, os.environ.get("UNIBUS_TEST_FUZZ_SEEDS", "1-6").split("-"))
 

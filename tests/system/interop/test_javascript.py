@@ -89,6 +89,7 @@ async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusE
             assert bob_reader.rejected == []
 
 
+@pytest.mark.slow
 async def test_rotates_a_compromised_key_before_sending(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
@@ -159,6 +160,7 @@ async def test_computes_the_same_state_from_all_record_types(
         }
 
 
+@pytest.mark.slow
 async def test_reads_members_who_link_and_revoke_devices(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap("bob")
     phone, tablet, old_code = identity("phone of bob"), identity("tablet of bob"), new_recovery_code()
@@ -186,6 +188,7 @@ async def test_reads_members_who_link_and_revoke_devices(client: JsClient, endpo
         assert ([(item["handle"], item["text"]) for item in result["messages"]], result["rejected"]) == (history, [])
 
 
+@pytest.mark.slow
 async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap("bob")
     phone, tablet = identity("phone of bob"), identity("tablet of bob")
@@ -218,6 +221,7 @@ async def test_works_as_a_linked_device(client: JsClient, endpoint: BusEndpoint,
         assert (await client.call("show", file=str(jay)))["rejected"] == "unknown-user"
 
 
+@pytest.mark.slow
 async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: Path, jay: Path) -> None:
     async with asyncio.timeout(TIMEOUT), run_bus(tmp_path / "bus") as endpoint, AsyncExitStack() as stack:
         await endpoint.bootstrap()
@@ -234,6 +238,7 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         assert result["rejected"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
 
 
+@pytest.mark.slow
 async def test_hides_deleted_messages(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
@@ -248,6 +253,7 @@ async def test_hides_deleted_messages(client: JsClient, endpoint: BusEndpoint, j
         assert ([item["text"] for item in result["messages"]], result["rejected"]) == (["kept"], [])
 
 
+@pytest.mark.slow
 async def test_resumes_after_a_restore(client: JsClient, tmp_path: Path, jay: Path) -> None:
     config = node_options(tmp_path / "bus")
     endpoint = BusEndpoint(f"http://127.0.0.1:{config.http_port}", config.data_dir)
@@ -300,6 +306,7 @@ async def test_invite_is_single_use_and_bound_to_its_bus(client: JsClient, endpo
             assert result.get("rejected") == rejection
 
 
+@pytest.mark.slow
 async def test_detects_rolled_back_and_forked_logs(client: JsClient, endpoint: BusEndpoint, jay: Path) -> None:
     await endpoint.bootstrap()
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:

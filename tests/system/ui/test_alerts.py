@@ -64,6 +64,7 @@ async def test_a_delayed_resolution_leaves_the_card_open(chat: Chat) -> None:
     await expect(card(page, "it worked")).to_contain_text("Closed by ada")
 
 
+@pytest.mark.slow
 async def test_series_in_the_timeline(chat: Chat) -> None:
     page, room = chat
     first = await room.send(firing("Disk", "91%"), source="nas")
@@ -116,6 +117,7 @@ async def test_series_in_the_timeline(chat: Chat) -> None:
     await expect(page.locator(".staged")).to_contain_text("a.txt")
 
 
+@pytest.mark.slow
 async def test_replies_and_pings_fold_into_their_cards(chat: Chat) -> None:
     page, room = chat
     entries = page.locator(".timeline > div > .message")
@@ -156,6 +158,7 @@ async def test_replies_and_pings_fold_into_their_cards(chat: Chat) -> None:
     await expect(page.locator(".earlier .prose")).to_have_text(["Approved by ada.", "approve"])
 
 
+@pytest.mark.slow
 async def test_pings_bury_nothing(chat: Chat) -> None:
     page, room = chat
     ping = Alert("alive", sequence_id="watchdog", status="resolved", expect=3600)
@@ -184,6 +187,7 @@ async def test_a_refusal_that_raced_the_closing_is_the_outcome(chat: Chat, node:
     await see(page, "ada decided: deny")
 
 
+@pytest.mark.slow
 async def test_a_typed_command_without_effect_is_explained(chat: Chat) -> None:
     page, room = chat
     await room.send(firing("Disk", "95%"))

@@ -33,6 +33,7 @@ async def set_focus(page: Page, event: str) -> None:
     await page.evaluate("(name) => dispatchEvent(new Event(name))", event)
 
 
+@pytest.mark.slow
 async def test_only_what_was_seen_is_read(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap("bob")
     async with node.connect_as("ada") as ada:

@@ -10,7 +10,7 @@ from playwright.async_api import expect
 from tests.support.cli import CliUser
 from tests.system.ui.pages import Chat, check_variants, press, submit, visit
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
 
 
 async def test_pasted_line_connects_the_agent(chat: Chat, tmp_path: Path) -> None:

@@ -66,6 +66,7 @@ async def test_content_is_neither_changed_nor_hidden(chat: Chat) -> None:
     await check_variants(page, "source", "text/markdown")
 
 
+@pytest.mark.slow
 async def test_typed_text_is_markdown_only_by_choice(chat: Chat) -> None:
     page, room = chat
     await say(page, f"{ALERT} *as typed*")
@@ -101,6 +102,7 @@ async def test_text_cannot_imitate_the_interface(chat: Chat) -> None:
     await check_variants(page, "imitation", "2 results")
 
 
+@pytest.mark.slow
 async def test_right_to_left_text(chat: Chat) -> None:
     page, room = chat
     await room.set_topic("שלום לכולם!")
@@ -147,6 +149,7 @@ async def test_no_message_freezes_the_page(chat: Chat, tmp_path: Path) -> None:
     await expect(bodies(page).last).to_have_text("still here")
 
 
+@pytest.mark.slow
 async def test_expanding_keeps_the_place(chat: Chat) -> None:
     page, room = chat
     await room.send("https://example.com\n" + "line\n" * 200)

@@ -65,6 +65,7 @@ async def write_down_code(page: Page) -> str:
     return "-".join(code.split())
 
 
+@pytest.mark.slow
 async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Path) -> None:
     profile = (await init_profile(bus.token, "ada", name="first", url=bus.url, ca=bus.ca)).profile
     first, laptop = await open_page(Account(profile)), await open_page(Account.load("laptop", {}))

@@ -66,6 +66,7 @@ async def test_a_small_file_with_a_huge_image_is_not_drawn(chat: Chat) -> None:
     await expect(page.locator(".timeline img")).to_have_count(0)
 
 
+@pytest.mark.slow
 async def test_enter_inside_a_code_fence(chat: Chat) -> None:
     page, room = chat
     code = "````sh\nrm *a*\n```\n\n````"

@@ -124,6 +124,7 @@ async def test_notifications_lead_to_their_message(team: Team, open_page: OpenPa
     assert await list_titles(page) == {"later"}
 
 
+@pytest.mark.slow
 async def test_a_mention_is_read_only_if_someone_is_there(
     team: Team, open_page: OpenPage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,6 +154,7 @@ async def test_a_mention_is_read_only_if_someone_is_there(
     await expect(flag).to_be_visible()
 
 
+@pytest.mark.slow
 async def test_own_alerts_notify_and_own_chat_does_not(team: Team, node: RunningBus, open_page: OpenPage) -> None:
     page = await record_notifications(await open_page(team.ada))
     async with node.connect_as("ada") as script, connect(node.url, identity("ada"), bot=True) as agent:
@@ -237,6 +239,7 @@ async def test_backup_and_snoozes(team: Team, open_page: OpenPage) -> None:
     await expect(page.locator(".snooze")).to_have_count(2)  # of garage, here and in the dialog
 
 
+@pytest.mark.slow
 async def test_mentions_are_completed_and_highlighted(team: Team, open_page: OpenPage) -> None:
     page = await open_page(team.ada)
     await team.general.send("@ada, can you ask @bea or @nobody?")
@@ -262,6 +265,7 @@ async def test_mentions_are_completed_and_highlighted(team: Team, open_page: Ope
     await expect(bodies(page).last).to_have_text("hi @bob @bea @bo")
 
 
+@pytest.mark.slow
 async def test_direct_messages(team: Team, open_page: OpenPage) -> None:
     page = await record_notifications(await open_page(team.ada))
     section = page.get_by_role("region", name="Direct messages")

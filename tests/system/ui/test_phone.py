@@ -305,6 +305,7 @@ async def test_story_in_chromium(story: Story) -> None:
     assert (errors, len(subscribers)) == ([], 2)
 
 
+@pytest.mark.slow
 async def test_buttons_in_chromium(story: Story) -> None:
     def subscribe(key: str) -> object:
         subscribers.append(story.service.subscribe(key))

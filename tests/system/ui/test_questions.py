@@ -50,6 +50,7 @@ async def scroll_through(card: Locator) -> None:
     )
 
 
+@pytest.mark.slow
 async def test_block_and_reason(chat: Chat) -> None:
     page, room = chat
     await room.send_question(
@@ -104,6 +105,7 @@ async def test_non_ascii_in_a_block_is_highlighted(chat: Chat) -> None:
     await check_variants(page, "question-non-ascii", "Translate?")
 
 
+@pytest.mark.slow
 async def test_typed_choices_and_buttons(chat: Chat) -> None:
     page, room = chat
     notice = page.locator(".composer [role=status]")
@@ -235,6 +237,7 @@ async def test_only_what_was_on_the_screen_can_be_approved(chat: Chat, node: Run
     assert await room.wait_for_decision(tall.id)
 
 
+@pytest.mark.slow
 async def test_questions_from_long_before_the_launch(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap("bob")
     async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:

@@ -16,7 +16,7 @@ from unibus.apps._sources.tokens import Heartbeat, Token
 from unibus.apps._web import serve
 from unibus.apps.gateway.server import GatewayOptions, create_app
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
 
 async def read_setting(page: Page, label: str) -> str:

@@ -108,6 +108,7 @@ async def test_eight_tabs_work_and_one_notifies(node: RunningBus, open_page: Ope
         assert len(notified) == 2, notified
 
 
+@pytest.mark.slow
 async def test_order_is_kept_through_failures(
     node: RunningBus, open_page: OpenPage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

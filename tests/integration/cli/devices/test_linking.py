@@ -113,7 +113,7 @@ def test_expired_token(machine: MachineFactory, monkeypatch: pytest.MonkeyPatch)
     assert "this token has expired: use your other device to run unibus device add" in fail(machine(), *LINK, token)
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_revoked_machine_is_linked_again_as_advised(machine: MachineFactory) -> None:
     old, new = machine("member"), machine()
     old.run_ok("profile", "save", "default")

@@ -107,6 +107,7 @@ def test_recover(machine: MachineFactory, stored: bool) -> None:
     cut_each_post(prepare, check, "recovery", "use", "--recovery-file", "code", stored=stored)
 
 
+@pytest.mark.slow
 def test_approval(machine: MachineFactory, stored: bool) -> None:
     old, new = machine("member"), machine()
     url = old.environment["UNIBUS_URL"]
@@ -133,6 +134,7 @@ def test_approval(machine: MachineFactory, stored: bool) -> None:
     assert active_devices(new) == ["first", "laptop"]
 
 
+@pytest.mark.slow
 def test_join_request(machine: MachineFactory, stored: bool) -> None:
     old, new = machine("member"), machine()
 

@@ -127,7 +127,7 @@ def test_changes_to_admins_ask_for_the_code(machine: MachineFactory) -> None:
     assert (code in screen.screen, f"{bob.handle} is now member" in screen.screen) == (False, True)
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server()

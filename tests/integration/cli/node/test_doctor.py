@@ -41,7 +41,7 @@ def test_doctor_creates_no_state(ada: CliUser, tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.system
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "restricted", "mode"),
     [("state", ".", 0o500), ("new/state", ".", 0o500), ("state", ".", 0), ("state", "state.lock", 0o400)],

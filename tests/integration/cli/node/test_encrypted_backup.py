@@ -122,6 +122,7 @@ def test_killed_backup_leaves_no_plaintext(admin: CliUser, tmp_path: Path, signu
     assert not any(file.stat().st_size for file in path.parent.iterdir())
 
 
+@pytest.mark.slow
 def test_nightly_script_keeps_the_latest_backups(admin: CliUser, tmp_path: Path) -> None:
     guide = (ROOT / "docs/how-to/backup-and-restore.md").read_text()
     sections = guide[guide.index("## Encrypt a backup") : guide.index("## Restore a node")]

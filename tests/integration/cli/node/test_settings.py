@@ -101,7 +101,7 @@ def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
         assert ada.run("whoami").err == "unknown variable UNIBUS_PROFLE: did you mean UNIBUS_PROFILE?\n"
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
     program = "import os; os.getuid = lambda: 1234567; from unibus.cli.start import command; command()"
     with run_bus_sync(tmp_path) as daemon:
@@ -110,7 +110,7 @@ def test_client_needs_no_home_or_account(tmp_path: Path) -> None:
             subprocess.run([sys.executable, "-c", program, *options], cwd=tmp_path, env={}, check=True, timeout=60)
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp_path: Path) -> None:
     with run_bus_sync(tmp_path) as first:
         ada = CliUser(tmp_path, first.url)

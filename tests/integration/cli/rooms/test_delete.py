@@ -12,6 +12,8 @@ import pytest
 from tests.support.bus import run_bus_sync
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt
 
+pytestmark = pytest.mark.extended
+
 
 def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"user\npassword\n")
@@ -67,7 +69,7 @@ def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
     assert f"deleted: {' '.join(positions[: -len(kept)])}; still to delete: {' '.join(kept)}\n" in result.err
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_terminal_offers_the_whole_frame(ada: CliUser, room: str) -> None:
     (sent,) = ada.run_json("send", room, stdin=b"user\npassword\n")
     keyboard, terminal = pty.openpty()

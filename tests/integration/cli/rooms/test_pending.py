@@ -124,6 +124,7 @@ async def test_it_says_how_far_it_looked(tmp_path: Path, monkeypatch: pytest.Mon
         assert "searched" not in result.err
 
 
+@pytest.mark.extended
 def test_missed_heartbeat(add_user: Callable[[str], CliUser]) -> None:
     user = add_user("heartbeat")
     user.run_ok("room", "create", "jobs")

@@ -95,6 +95,7 @@ def test_maximum_age(ada: CliUser, room: str) -> None:
         assert ada.run("queue", "submit", room, "--queue", "q", "hello").out.startswith("hello from ada")
 
 
+@pytest.mark.slow
 def test_attachment_is_a_temporary_file(
     ada: CliUser, room: str, temporary: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +141,7 @@ def read_until(process: subprocess.Popen[bytes], text: str) -> str:
     return next(line for line in map(bytes.decode, process.stderr) if text in line)
 
 
+@pytest.mark.slow
 def test_shutdown_lets_jobs_finish_and_then_terminates_them(
     ada: CliUser, room: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -200,6 +202,7 @@ def test_usage_errors(ada: CliUser, room: str) -> None:
     assert "or --all" in ada.run_error("queue", "retry", room, "--queue", "q", status=2)
 
 
+@pytest.mark.slow
 def test_worker_waits_for_the_bus(tmp_path: Path) -> None:
     with TemporaryBus(tmp_path) as bus:
         bob, sent = CliUser(tmp_path / "home", bus.url), bus.room.send("hello")

@@ -251,7 +251,7 @@ def test_alert_options(ada: CliUser, room: str) -> None:
     assert (message["text"], message["headers"]) == ("disk full", {"title": "Größe", "priority": "5", "tags": "a,b"})
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_text_is_converted_from_the_locale(ada: CliUser, room: str, tmp_path: Path) -> None:
     characters = "".join(f"<U{code:04X}> \\x{code:02x}\n" for code in range(256))
     (tmp_path / "charmap").write_text(f"<code_set_name> ISO-8859-1\nCHARMAP\n{characters}END CHARMAP\n")
@@ -288,6 +288,7 @@ def test_an_unusable_option_is_named_and_the_rest_sent(ada: CliUser, room: str) 
     assert all(note in result.err for note in notes)
 
 
+@pytest.mark.slow
 @pytest.mark.extended
 def test_title_alone(ada: CliUser, room: str) -> None:
     result = ada.finish(ada.start("send", room, "--title", "from a pipe"))
@@ -299,7 +300,7 @@ def test_title_alone(ada: CliUser, room: str) -> None:
     assert titles == ["as advised", "from null"]
 
 
-@pytest.mark.system
+@pytest.mark.slow
 def test_title_alone_in_cron(ada: CliUser, room: str, tmp_path: Path) -> None:
     """A real cron waits for the next minute. Like it, this one starts a new session, with a pipe as input."""
     (cron := tmp_path / "cron").symlink_to("/bin/sh")

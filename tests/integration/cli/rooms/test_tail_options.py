@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.cli import CliUser
 
+pytestmark = pytest.mark.extended
+
 LINES = [f"line-{number:02}" for number in range(15)]
 
 

@@ -3,6 +3,8 @@
 import asyncio
 import io
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
@@ -10,6 +12,8 @@ from tests.support.internals import context_of, directory_of, state_of
 from unibus import RejectedFrame, connect
 from unibus._errors import HistoryUnreadableError
 from unibus.client._config.identity_file import load_identity
+
+pytestmark = pytest.mark.extended
 
 
 async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:

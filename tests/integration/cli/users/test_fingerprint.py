@@ -1,9 +1,13 @@
 """Tests for `unibus identity fingerprint`."""
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.identity import IdentityKeys
+
+pytestmark = pytest.mark.extended
 
 
 def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:

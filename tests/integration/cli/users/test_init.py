@@ -62,6 +62,7 @@ def test_init_before_the_daemon_starts(tmp_path: Path) -> None:
     assert not ada.identity.exists()
 
 
+@pytest.mark.extended
 def test_identity_cannot_create_second_bus(fresh_daemon: RunningBus, ada: CliUser) -> None:
     arguments = (
         "--url",
@@ -78,6 +79,7 @@ def test_identity_cannot_create_second_bus(fresh_daemon: RunningBus, ada: CliUse
     )
 
 
+@pytest.mark.extended
 def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     assert eve.run_error("init", "eve", "--token-file", "-", stdin=b"A" * 43) == (
@@ -93,6 +95,7 @@ def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None
     assert (fresh_daemon.data_dir / "bootstrap-token").exists()
 
 
+@pytest.mark.extended
 def test_uninitialized_bus_suggests_init(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("identity", "new")
@@ -148,6 +151,7 @@ def test_rejects_invalid_url(tmp_path: Path, url: str) -> None:
     assert "\x1b" not in output
 
 
+@pytest.mark.extended
 def test_rejects_non_http_server(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(20)

@@ -18,6 +18,8 @@ from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
 from unibus.crypto.invites import DecodedToken, read_token
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> LocalCA:

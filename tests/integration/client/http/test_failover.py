@@ -42,6 +42,8 @@ from unibus.errors import ForbiddenError, NotFoundError, VerificationError
 from unibus.model.api.schemas import HeadView
 from unibus.model.records import DIRECTORY
 
+pytestmark = pytest.mark.extended
+
 BOB = identity("bob")
 RECORDS = "/v1/directory/records"
 

@@ -14,6 +14,8 @@ from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION
 from unibus.errors import CertificateRejectedError
 
+pytestmark = pytest.mark.extended
+
 
 class FakeNatsServer:
     """A minimal NATS server that can ignore pings, drop clients and enter lame duck mode."""

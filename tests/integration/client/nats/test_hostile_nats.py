@@ -20,6 +20,8 @@ from unibus.client._sending.sealer import FrameSealer, SealFunction
 from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose, SealedFrame
 from unibus.errors import UnibusError, UnknownUserError, VerificationError
 
+pytestmark = pytest.mark.extended
+
 BOB = identity("bob")
 
 

@@ -146,7 +146,7 @@ def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: Cl
     assert "was exported to /bus.export" in operator.run_error("migrate-to-kv")
 
 
-@pytest.mark.system
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_interrupted_conversion_then_migration_to_another_node(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
@@ -164,7 +164,7 @@ async def test_interrupted_conversion_then_migration_to_another_node(
         await assert_migrated(source_bus, url, tmp_path / "moved", new_messages=2)
 
 
-@pytest.mark.system
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_interrupted_conversion_to_external_server(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
@@ -197,7 +197,7 @@ async def test_too_small_external_server_is_rejected(operator: CliUser, options:
     assert not (options.data_dir / "migrated").exists()
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_messages_already_in_the_external_server_stay(operator: CliUser, tmp_path: Path) -> None:
     config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
     async with nats_server(home, f"{jetstream_config(home)}\n{config}") as server:

@@ -64,6 +64,7 @@ def assert_partly_imported(home: Path) -> None:
     assert 0 < stored_bytes(home) < MESSAGE_COUNT * MESSAGE_BYTES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["command", "server"])
 async def test_into_external_server(source_bus: SourceBus, tmp_path: Path, victim: str) -> None:
     operator, home = CliUser(tmp_path), tmp_path / "server"
@@ -104,6 +105,7 @@ async def test_into_node(source_bus: SourceBus, tmp_path: Path) -> None:
         await daemon.kill()
 
 
+@pytest.mark.slow
 async def test_into_cluster(source_bus: SourceBus, tmp_path: Path) -> None:
     settings = await export_for_import(source_bus.copy(tmp_path / "source"))
     async with open_cluster(tmp_path / "cluster") as nodes:

@@ -120,6 +120,7 @@ async def test_members_resume_and_restarts_change_nothing(
         path.unlink(missing_ok=True)
 
 
+@pytest.mark.slow
 async def test_target_filled_from_another_copy_is_rejected(
     source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path
 ) -> None:
@@ -134,6 +135,7 @@ async def test_target_filled_from_another_copy_is_rejected(
     )
 
 
+@pytest.mark.slow
 async def test_verify_recognizes_an_export(source_bus: SourceBus, tmp_path: Path) -> None:
     settings = await export_for_import(source_bus.copy(tmp_path / "source"))
     result = await asyncio.to_thread(CliUser(tmp_path / "home").run, "verify", settings["UNIBUS_IMPORT"])
@@ -142,6 +144,7 @@ async def test_verify_recognizes_an_export(source_bus: SourceBus, tmp_path: Path
     assert settings["UNIBUS_IMPORT_SHA256"] in result.err
 
 
+@pytest.mark.slow
 async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, tmp_path: Path) -> None:
     """After a crash, records missing from the local replica are read from nats-server."""
     standalone = await start_named_daemon("alone")
@@ -196,6 +199,7 @@ async def test_killed_export_and_import_can_be_repeated(
     await assert_migrated(source_bus, node.url, tmp_path / "members")
 
 
+@pytest.mark.slow
 async def test_failed_export_changes_nothing(source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path) -> None:
     source, path = source_bus.copy(tmp_path / "source"), tmp_path / "bus.export"
 
@@ -229,6 +233,7 @@ async def test_full_source_disk_is_reported_and_changes_nothing(source_bus: Sour
     assert contents(source).keys() - {"lock"} == before.keys() - {"lock"}
 
 
+@pytest.mark.slow
 async def test_rejected_import_leaves_the_target_usable(
     source_bus: SourceBus, start_named_daemon: Start, tmp_path: Path
 ) -> None:

@@ -25,6 +25,8 @@ from unibus.crypto.blobs import COMMITMENT_BYTES, plaintext_size, sealed_size
 from unibus.errors import InvalidInputError
 from unibus.model.api.schemas import BlobBegin, UploadView
 
+pytestmark = pytest.mark.extended
+
 SIZE = 3 * PART_SIZE
 ONE_PART = plaintext_size(part_offset(1))
 """One part in plaintext bytes, which is what progress callbacks count."""
@@ -140,7 +142,7 @@ async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path
     assert (tmp_path / "target").read_bytes() == with_flipped_bit(scenario.data, 0)
 
 
-@pytest.mark.parametrize("foreign_bytes", [COMMITMENT_BYTES, PART_SIZE])
+@pytest.mark.parametrize("foreign_bytes", [COMMITMENT_BYTES, pytest.param(PART_SIZE, marks=pytest.mark.slow)])
 @pytest.mark.system
 async def test_upload_restarts_if_the_server_has_different_bytes(
     scenario: Scenario, tmp_path: Path, foreign_bytes: int
@@ -175,7 +177,7 @@ async def test_file_modified_during_upload_is_rejected(scenario: Scenario) -> No
     assert await scenario.room.blobs() == []
 
 
-@pytest.mark.parametrize("method", ["kill", "stop"])
+@pytest.mark.parametrize("method", ["kill", pytest.param("stop", marks=pytest.mark.slow)])
 @pytest.mark.system
 async def test_transfers_survive_a_daemon_restart(
     scenario: Scenario, node: RunningBus, tmp_path: Path, method: str
@@ -196,7 +198,7 @@ async def test_transfers_survive_a_daemon_restart(
     assert (tmp_path / "again").read_bytes() == scenario.data
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_upload_survives_an_outage_longer_than_the_request_timeout(scenario: Scenario, node: RunningBus) -> None:
     upload_progress = NotifyingProgress(at=ONE_PART)
     async with connect(scenario.endpoint.url, identity("ada"), timeout=1.5) as client:
@@ -250,7 +252,7 @@ async def test_full_server_disk_discards_the_upload(scenario: Scenario, tmp_path
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_full_client_disk_is_reported(scenario: Scenario, tmp_path: Path) -> None:
     blob = (await scenario.room.put_blob(scenario.source, "x")).id
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)

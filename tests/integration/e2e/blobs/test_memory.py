@@ -15,6 +15,8 @@ import pytest
 from tests.support.bus import RunningBus
 from tests.support.daemon import spawn
 
+pytestmark = pytest.mark.slow
+
 MAX_MEMORY = 200_000_000
 
 

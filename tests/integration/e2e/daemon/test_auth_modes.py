@@ -6,6 +6,7 @@ from typing import Any
 
 import aiohttp
 import nats
+import pytest
 
 from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
@@ -13,6 +14,8 @@ from tests.support.internals import context_of, directory_of
 from unibus.errors import NotFoundError
 from unibus.model.bodies import UserRevoke
 from unibus.model.subjects import events
+
+pytestmark = pytest.mark.extended
 
 
 async def fetch_posture(endpoint: BusEndpoint) -> dict[str, Any]:

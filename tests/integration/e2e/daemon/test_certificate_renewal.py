@@ -26,6 +26,8 @@ from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
 from unibus.model.subjects import inbox_prefix
 
+pytestmark = pytest.mark.extended
+
 ADA = identity("ada")
 
 

@@ -61,7 +61,7 @@ def can_listen(port: int) -> bool:
 
 
 @pytest.mark.parametrize("signals", SIGNAL_SEQUENCES, ids=signal_names)
-@pytest.mark.system
+@pytest.mark.slow
 async def test_signals_leave_no_child_or_bound_port(
     node: RunningBus, data_dir: Path, signals: Sequence[signal.Signals]
 ) -> None:
@@ -77,7 +77,7 @@ async def test_signals_leave_no_child_or_bound_port(
 
 
 @pytest.mark.parametrize("signum", [HUP, signal.SIGPIPE], ids=["hup", "pipe"])
-@pytest.mark.system
+@pytest.mark.slow
 async def test_sighup_and_sigpipe_do_not_stop_the_daemon(
     node: RunningBus, data_dir: Path, signum: signal.Signals
 ) -> None:
@@ -115,7 +115,7 @@ def is_running(pid: int) -> bool:
     [(TERM, "exec sleep 60"), (INT, "sleep 60; :"), (KILL, "exec sleep 60")],
     ids=["term", "int", "kill"],
 )
-@pytest.mark.system
+@pytest.mark.slow
 async def test_signal_interrupts_a_slow_startup(
     data_dir: Path, tmp_path: Path, signum: signal.Signals, command: str
 ) -> None:
@@ -201,7 +201,7 @@ async def test_core_dumps_are_disabled(node: RunningBus) -> None:
     assert [core_limits(pid) for pid in pids] == [["0", "0"], ["0", "0"]]
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_shutdown_notifies_clients_and_completes_if_they_stay(node: RunningBus, data_dir: Path) -> None:
     daemon = await node.launch(launcher=spawn)
     login = identity("ada").nats_login(await node.bootstrap(), user("ada"))

@@ -27,6 +27,8 @@ from unibus.server.daemon.config.options import parse_bind
 from unibus.server.data_dir import DataDir
 from unibus.server.store.sqlite.files import create_private
 
+pytestmark = pytest.mark.extended
+
 ADA, EVE = identity("ada"), identity("eve")
 
 
@@ -172,7 +174,7 @@ async def test_initialized_kv_node_prints_no_bootstrap_hint(node: RunningBus) ->
 
 
 @pytest.mark.parametrize("output", [">/dev/full", "<&- >&-"])
-@pytest.mark.system
+@pytest.mark.slow
 async def test_serves_with_unwritable_stdout(data_dir: Path, output: str) -> None:
     http, nats = free_ports(2)
     flags = ["--data-dir", str(data_dir), "--http-bind", f"127.0.0.1:{http}", "--nats-bind", f"127.0.0.1:{nats}"]

@@ -33,6 +33,8 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.errors import CertificateRejectedError, InvalidInputError
 from unibus.model.subjects import inbox_prefix
 
+pytestmark = pytest.mark.extended
+
 
 @dataclass(frozen=True)
 class TlsNode:

@@ -26,6 +26,8 @@ from tests.support.nats_server import write_script, write_server_wrapper
 from tests.support.processes import TIMEOUT, kill_nats_server, nats_server_pids, wait_nats_server_exit
 from unibus.server.broker.process import binary
 
+pytestmark = pytest.mark.extended
+
 FAULTS = pytest.mark.faults
 
 

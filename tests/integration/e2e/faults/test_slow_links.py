@@ -41,7 +41,7 @@ async def test_slow_upload_does_not_reconnect_or_resend(server: Node, endpoint: 
         assert proxy.nats.bytes_received < 1.2 * MESSAGE_COUNT * len(BODY)
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_slow_download_does_not_reconnect(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     # The first message outlasts the consumer's idle timeout; both large ones outlast the PING timeout.

@@ -18,6 +18,8 @@ from unibus.client.messages import Message, Receipt
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NoRespondersError, ReplyTimeoutError
 from unibus.server.daemon.node import Node
 
+pytestmark = pytest.mark.extended
+
 
 async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
@@ -34,7 +36,7 @@ async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> No
         assert room.members == {"ada": "owner"}
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_room_creation_during_revocations(endpoint: BusEndpoint) -> None:
     names = [f"user-{number}" for number in range(12)]
     await endpoint.bootstrap("bob", *names)

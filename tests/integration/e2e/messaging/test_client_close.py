@@ -14,6 +14,8 @@ from tests.support.proxies import Proxy, ProxyState
 from unibus import Client, Room
 from unibus._errors import BrokerUnavailableError, UnreachableError
 
+pytestmark = pytest.mark.extended
+
 Operation = Callable[[Client, Room], Awaitable[object]]
 
 

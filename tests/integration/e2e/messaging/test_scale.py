@@ -23,7 +23,7 @@ async def member(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.system
+@pytest.mark.slow
 async def test_member_of_many_rooms_can_use_any(member: ManyRooms) -> None:
     async with connect(member.url, member.owner) as client:
         for number in (0, len(member.rooms) // 2, -1):
@@ -44,7 +44,7 @@ async def test_sends_to_more_rooms_than_fit_in_one_login(tmp_path: Path) -> None
             assert await reader.wait_for(1) == [rooms[0].id]
 
 
-@pytest.mark.system
+@pytest.mark.slow
 async def test_concurrent_sends_to_many_rooms(tmp_path: Path) -> None:
     async with many_rooms(tmp_path, ROOM_COUNT) as setup, connect(setup.url, setup.owner) as client:
         rooms = [await client.room(room) for room in setup.rooms]
@@ -53,7 +53,7 @@ async def test_concurrent_sends_to_many_rooms(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.system
+@pytest.mark.slow
 async def test_login_size_depends_on_requested_rooms_and_is_limited(member: ManyRooms, tmp_path: Path) -> None:
     # Warm the cache, because loading all rooms in one login would time out. The default set has the lowest ids.
     used = list({*member.rooms[:MAX_LOGIN_ROOMS], *sorted(member.rooms)[:MAX_LOGIN_ROOMS]})

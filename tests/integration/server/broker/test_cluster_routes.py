@@ -17,6 +17,8 @@ from tests.support.directories import read_tree
 from tests.support.pki import LocalCA
 from unibus.server.broker.settings.cluster import ROUTE_USER, BrokerClusterOptions
 
+pytestmark = pytest.mark.extended
+
 CLOSED = "closed"
 SPECIAL_CHARACTERS = 'a"b:c@d/e?f#g%h&i\\j $k{l}'
 

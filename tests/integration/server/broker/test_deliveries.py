@@ -12,6 +12,8 @@ from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
 from unibus.server.broker.process.config import MAX_PENDING
 
+pytestmark = pytest.mark.extended
+
 
 def _code(response: dict[str, object]) -> object:
     error = response["error"]

@@ -37,6 +37,8 @@ from unibus.server.broker.ingest.fair_queue import USER_PENDING
 from unibus.server.broker.process.config import MAX_PENDING
 from unibus.server.broker.settings.options import BusAuth
 
+pytestmark = pytest.mark.extended
+
 NO_HEADERS = b"NATS/1.0\r\n\r\n"
 
 

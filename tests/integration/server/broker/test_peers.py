@@ -21,6 +21,8 @@ from unibus.server.broker.cluster.peers import (
 )
 from unibus.server.broker.system_connections import SystemConnections
 
+pytestmark = pytest.mark.extended
+
 LOG = "directory"
 UNCONFIRMED = "node did not confirm a removal"
 

@@ -14,6 +14,8 @@ from tests.support.pki import LocalCA
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.system_connections import SystemConnections
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("is_read", [False, pytest.param(True, marks=pytest.mark.system)])
 async def test_plaintext_greeting_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_read: bool) -> None:

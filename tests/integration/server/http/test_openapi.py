@@ -19,6 +19,8 @@ from unibus._errors import BY_CODE, http_status
 from unibus._util.version import __version__, build_id
 from unibus.model.api.problem import Problem, to_problem
 
+pytestmark = pytest.mark.extended
+
 HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}
 
 
@@ -128,7 +130,7 @@ def test_every_problem_fits_its_model(code: str) -> None:
     assert Problem.model_validate(problem).model_dump(exclude_none=True) == problem
 
 
-@pytest.mark.system
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_daemon_conforms_to_the_document(daemon: Daemon) -> None:
     from tests.integration.server.http.fuzzing import RequestSigner, fuzz  # slow to import

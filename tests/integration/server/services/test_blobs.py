@@ -34,6 +34,8 @@ from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.interface import Append
 
+pytestmark = pytest.mark.extended
+
 OTHER = b64u(sha256(b"other").digest())
 LIMITS = BlobLimits(max_blob_bytes=1000, max_user_bytes=3 * BLOB_OVERHEAD, max_total_bytes=5 * BLOB_OVERHEAD)
 

@@ -11,6 +11,8 @@ from nats.js.errors import NotFoundError
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, connect, jetstream
 from unibus.server.store.jetstream import JetStream, Publication
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 async def js(server: JetStreamServer) -> AsyncIterator[JetStream]:

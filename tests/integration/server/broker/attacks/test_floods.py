@@ -31,6 +31,8 @@ from unibus.server.broker.process.config import MAX_CONTROL_LINE, MAX_PENDING
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.services.limits.log_throttle import UNKNOWN_CLIENTS_BURST
 
+pytestmark = pytest.mark.extended
+
 OVERFLOW_BYTES = MAX_PENDING + (16 << 20)
 """More than a connection can buffer, including its socket buffers."""
 LONG_NAME = "<" * (MAX_CONTROL_LINE - 500)

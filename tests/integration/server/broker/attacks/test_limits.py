@@ -29,6 +29,8 @@ from unibus.server.broker.connections.traffic import MESSAGE_BURST
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
+pytestmark = pytest.mark.extended
+
 
 async def flood(port: int, member: Member, rate: float = 1e6) -> None:
     """Publish `rate` messages per second, ignoring replies, until disconnected."""

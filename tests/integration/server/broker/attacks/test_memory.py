@@ -13,6 +13,8 @@ from unibus.model.subjects import inbox_prefix, room_signals
 from unibus.server.broker.connections.traffic import BYTES_PER_SUBSCRIPTION, MAX_USER_MEMORY
 from unibus.server.broker.process.config import MAX_CLOSED_CLIENTS, MAX_SUBJECT_TOKENS, MAX_SUBSCRIPTIONS
 
+pytestmark = pytest.mark.extended
+
 
 async def test_subscription_tokens_are_limited(harness: BrokerHarness) -> None:
     async with harness.connect(harness.member(ROOM)) as mallory:

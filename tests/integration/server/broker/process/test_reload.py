@@ -19,6 +19,8 @@ from tests.support.processes import nats_server_pids
 from unibus.server.broker.process.config import MEMBER_LOGIN
 from unibus.server.broker.settings.options import BusAuth
 
+pytestmark = pytest.mark.extended
+
 MEMBER_COUNT = 60
 
 

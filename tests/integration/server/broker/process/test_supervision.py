@@ -40,6 +40,8 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SERVER_TIMEOUT, SystemConnections
 from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
+pytestmark = pytest.mark.extended
+
 
 def _server_pid(data_dir: Path) -> int:
     (pid,) = nats_server_pids(data_dir)

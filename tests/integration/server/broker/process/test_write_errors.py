@@ -9,6 +9,8 @@ from tests.support.broker.cluster import three_brokers
 from tests.support.broker.harness import ROOM, BrokerHarness
 from tests.support.processes import nats_server_pids
 
+pytestmark = pytest.mark.extended
+
 MAX_FILE_BYTES = 100_000
 
 

@@ -14,6 +14,8 @@ from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
+pytestmark = pytest.mark.extended
+
 MIB = 1 << 20
 STORE_BYTES = 64 * MIB
 SHARE = STORE_BYTES // 4

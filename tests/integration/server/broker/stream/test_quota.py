@@ -31,6 +31,8 @@ from unibus.server.broker.ingest.quota import (
 )
 from unibus.server.broker.settings.options import BrokerOptions
 
+pytestmark = pytest.mark.extended
+
 GIB, MIB = 1 << 30, 1 << 20
 STORE_BYTES = 64 * MIB
 MESSAGE_BYTES = 500_000

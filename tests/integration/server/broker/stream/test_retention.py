@@ -20,6 +20,8 @@ from unibus.server.broker.stream.frame_sizes import MAX_SCAN_FRAMES, fetch_frame
 from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
 
+pytestmark = pytest.mark.extended
+
 
 async def store_frames(client: Client, count: int) -> None:
     js = client.jetstream()

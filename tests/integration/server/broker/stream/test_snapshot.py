@@ -16,6 +16,8 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.snapshot import save, send_chunk
 from unibus.server.services.interfaces import StreamState
 
+pytestmark = pytest.mark.extended
+
 ROOM = "c" * 26
 Populate = Callable[[BrokerHarness], Awaitable[None]]
 

@@ -22,7 +22,7 @@ from unibus.client._http.tls import create_tls_context
 from unibus.server.daemon.node import open_node
 from unibus.server.http.limits import HttpLimits
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
 
 HOST = [("Host", "h")]
 GET = raw_request("GET", "/livez", HOST)

@@ -14,6 +14,8 @@ from unibus.errors import QuotaExceededError, UnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
+pytestmark = pytest.mark.extended
+
 RECORD_STREAM = "KV_records"
 SETTINGS = {"name": RECORD_STREAM, "subjects": ["records"], "num_replicas": 3}
 

@@ -36,6 +36,8 @@ from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 async def dial(server: JetStreamServer) -> AsyncIterator[ClientProvider]:

@@ -12,6 +12,8 @@ from tests.support.store.kv_servers import JetStreamServer, jetstream, open_kv_s
 from tests.support.store.racing_conformance import OpenStore
 from unibus.server.store.interface import Store
 
+pytestmark = pytest.mark.extended
+
 
 async def store_factory(servers: list[JetStreamServer], directory: Path) -> AsyncIterator[OpenStore]:
     """Yield a factory that opens stores on the servers in turn, with separate replicas of one new bucket."""

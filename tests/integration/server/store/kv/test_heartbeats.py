@@ -13,6 +13,8 @@ from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.entry import TAG_BYTES, pack
 from unibus.server.store.kv.follower import BucketFollower
 
+pytestmark = pytest.mark.extended
+
 
 async def wait_for_nodes(store: KvStore, *names: str) -> None:
     async with asyncio.timeout(10):

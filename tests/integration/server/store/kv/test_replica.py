@@ -31,6 +31,8 @@ from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import KvStore, boottime
 from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, pack
 
+pytestmark = pytest.mark.extended
+
 RECORDS_LOST = "the cluster has lost records that this node has applied"
 
 

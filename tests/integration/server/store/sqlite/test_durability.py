@@ -12,6 +12,8 @@ import pytest
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 
+pytestmark = pytest.mark.extended
+
 CHILD = Path(__file__).with_name("child.py")
 
 

@@ -6,6 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 RUNTIME := $(VENV)/.runtime
+TEST_TOOLS := $(VENV)/.test-tools
 SITE := build/site
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
 PACKAGES := tests/debian-packages.txt
@@ -40,11 +41,18 @@ $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	$(PIP) --editable .
 	@touch $@
 
-# The development tools, in addition. Without the bytecode, every test worker would compile unibus for itself.
-$(STAMP): requirements.lock pyproject.toml $(BROKEN)
+# What `make test` uses, in addition. Without the bytecode, every test worker would compile unibus for itself.
+$(TEST_TOOLS): requirements.lock pyproject.toml $(BROKEN)
 	@$(MAKE) --no-print-directory $(RUNTIME)
-	$(PIP) --no-compile --require-hashes -r requirements.lock
+	$(BIN)/python -m unibus.deploy.pins mcp test >$(VENV)/test-tools.txt
+	$(PIP) --no-compile --require-hashes -r $(VENV)/test-tools.txt
 	$(BIN)/python -m compileall -q -j 0 src
+	@touch $@
+
+# All other development tools.
+$(STAMP): requirements.lock pyproject.toml $(BROKEN)
+	@$(MAKE) --no-print-directory $(TEST_TOOLS)
+	$(PIP) --no-compile --require-hashes -r requirements.lock
 	@touch $@
 
 install: $(RUNTIME) ## install the programs into .venv, without the development tools
@@ -52,7 +60,7 @@ install: $(RUNTIME) ## install the programs into .venv, without the development 
 run: $(RUNTIME) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
-test: $(STAMP) ## unit tests and quick integration tests; needs only Python and make
+test: $(TEST_TOOLS) ## unit tests, the main integration tests and a story for each feature; needs only Python and make
 	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3 -m "not system and not extended and $(NOT_LONG)" $(QUICK_PATHS)
 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba

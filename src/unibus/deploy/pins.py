@@ -1,7 +1,7 @@
 """Extracts the runtime dependencies from `requirements.lock`, leaving out development tools.
 
 The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected. The Dockerfile
-runs this module to print the requirements, so it needs only the standard library.
+runs this module to print the requirements, so it needs only the standard library. Its arguments name extras to add.
 """
 
 import re
@@ -76,5 +76,6 @@ def _normalize_name(name: str) -> str:
 
 if __name__ == "__main__":
     _project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))["project"]
-    _pins = runtime_pins(Path("requirements.lock").read_text("utf-8"), _project["dependencies"])
+    _extras = [name for extra in sys.argv[1:] for name in _project["optional-dependencies"][extra]]
+    _pins = runtime_pins(Path("requirements.lock").read_text("utf-8"), _project["dependencies"] + _extras)
     sys.stdout.writelines(pin.to_requirement() + "\n" for pin in _pins)

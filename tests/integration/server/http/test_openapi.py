@@ -9,7 +9,6 @@ from typing import Any
 
 import aiohttp
 import pytest
-from openapi_spec_validator import OpenAPIV31SpecValidator
 
 from tests.support.builders import identity, seal_chunks
 from tests.support.bus import run_bus
@@ -45,6 +44,8 @@ async def fetch_document(daemon: Daemon) -> dict[str, Any]:
 
 @pytest.mark.system
 async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
+    from openapi_spec_validator import OpenAPIV31SpecValidator  # `make test` does not install it
+
     document = await fetch_document(daemon)
     OpenAPIV31SpecValidator(document).validate()
     operations = [

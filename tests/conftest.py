@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.support import deadlines
 from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
 # A shell script's background jobs ignore these signals, and processes started by tests would inherit that.
@@ -44,6 +45,18 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith("tests/system/") and not item.get_closest_marker("smoke"):
             item.add_marker(pytest.mark.system)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Choose the node's deadlines before any fixture starts a node. Tests of clusters and faults need the real ones."""
+    is_long_suite = any(item.get_closest_marker(name) for name in ("slow", "faults", "large"))
+    if mark := item.get_closest_marker("deadlines"):
+        deadlines.select(*mark.args)
+    elif is_long_suite or item.nodeid.startswith(("tests/system/", "tests/unit/")):
+        deadlines.select("real")
+    else:
+        deadlines.select("long")
 
 
 def pytest_collection_finish() -> None:

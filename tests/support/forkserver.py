@@ -15,6 +15,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
+from tests.support import deadlines
 from unibus.cli import context, start
 
 _CONTEXT = multiprocessing.get_context("forkserver")
@@ -38,7 +39,8 @@ def launch(
 
     The first call blocks until the fork server has finished its imports.
     """
-    process = _CONTEXT.Process(target=_run_child, args=(program, arguments, home, dict(environment), streams))
+    settings = program, arguments, home, dict(environment), streams, deadlines.current
+    process = _CONTEXT.Process(target=_run_child, args=settings)
     process.start()
     for stream in streams:
         if isinstance(stream, Connection):
@@ -119,7 +121,9 @@ def _run_child(
     home: Path,
     environment: Mapping[str, str],
     streams: Sequence[Path | Connection],
+    deadline_kind: str,
 ) -> None:
+    deadlines.select(deadline_kind)
     for fd, stream in enumerate(streams):
         if isinstance(stream, Path):
             os.dup2(os.open(stream, os.O_RDWR), fd)

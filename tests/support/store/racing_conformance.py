@@ -11,6 +11,7 @@ OpenStore = Callable[[], Awaitable[Store]]
 Reopen = Callable[[Store], Awaitable[Store]]
 
 
+@pytest.mark.deadlines("long")
 class RacingConformance:
     """Base class of `StoreConformance`."""
 

@@ -101,10 +101,7 @@ class RacingConformance:
 
     async def test_append_without_position(self, store: Store, open_store: OpenStore) -> None:
         stores = [store, await open_store()]
-        # Each store has only two appends in flight: the KV engine rejects a backlog that waits too long.
-        for start in range(0, 40, 4):
-            numbers = range(start, start + 4)
-            await asyncio.gather(*(stores[n % 2].append(Append("log", None, b"%d" % n)) for n in numbers))
+        await asyncio.gather(*(stores[n % 2].append(Append("log", None, b"%d" % n)) for n in range(40)))
         await store.sync()
         entries = await store.entries("log", 0, 99)
         assert [entry.position for entry in entries] == [*range(1, 41)]

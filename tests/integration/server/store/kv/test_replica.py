@@ -218,12 +218,11 @@ async def test_two_writers_never_overlap(server: JetStreamServer, bucket: str, t
         open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
     ):
         values = {store: [b"%s %d" % (name, n) for n in range(60)] for name, store in ((b"a", a), (b"b", b))}
-        # Both writers have appends in flight, but only two: the store rejects a backlog that waits too long.
-        for start in range(0, 60, 2):
+        for start in range(0, 60, 20):  # both writers have appends in flight
             pending = [
                 store.append(Append("audit", None, value))
                 for store in (a, b)
-                for value in values[store][start : start + 2]
+                for value in values[store][start : start + 20]
             ]
             await asyncio.gather(*pending)
         await asyncio.gather(a.sync(), b.sync())

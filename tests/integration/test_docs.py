@@ -37,6 +37,8 @@ from unibus.server.http.routes import records as api
 from unibus.server.services.authorizer import MAX_ROOMS_PER_CONNECTION
 from unibus.server.services.interfaces import Grants
 
+pytestmark = pytest.mark.deadlines("real")
+
 LIMITS = HttpLimits()
 REFERENCE = ROOT / "docs" / "reference"
 PROTOCOL = (REFERENCE / "protocol.md").read_text()

@@ -4,9 +4,13 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.support.cli import CliUser
 from unibus.server.broker.process import binary
 from unibus.server.data_dir import STORE_FILE, DataDir
+
+pytestmark = pytest.mark.deadlines("real")
 
 
 def test_output_is_valid_and_contains_no_secrets(tmp_path: Path) -> None:

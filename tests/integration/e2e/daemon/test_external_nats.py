@@ -28,7 +28,7 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
 from unibus.errors import UnknownUserError
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
 
 DEFAULT_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the default; overrides the helper's free port
 

@@ -38,7 +38,7 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth, ExternalOptions
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.deadlines("real")]
 
 SERVER_DOWN = "nats-server is down"
 SERVER_RESTARTED = "nats-server restarted"

@@ -14,7 +14,7 @@ from tests.support.pki import LocalCA
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.system_connections import SystemConnections
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
 
 
 @pytest.mark.parametrize("is_read", [False, pytest.param(True, marks=pytest.mark.system)])

@@ -32,6 +32,8 @@ from unibus.server.broker.auth.permissions import Permissions
 from unibus.server.broker.process.config import AUTH_TIMEOUT, MEMBER_ACCOUNT
 from unibus.server.broker.settings.keys import BrokerKeys
 
+pytestmark = pytest.mark.deadlines("real")
+
 NOW = 1_800_000_000
 REJECTED = "-ERR 'Authorization Violation'"
 DECISION_TIMEOUT = AUTH_TIMEOUT * 0.75  # after this the daemon rejects a stalled login by itself

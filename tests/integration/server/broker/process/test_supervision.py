@@ -40,7 +40,7 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SERVER_TIMEOUT, SystemConnections
 from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
 
 
 def _server_pid(data_dir: Path) -> int:

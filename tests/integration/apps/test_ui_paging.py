@@ -214,6 +214,38 @@ async def test_an_outage_stops_the_pings_is_reminded_and_ends_with_an_all_clear(
     assert set(monitor.pings) == {("/secret?up", b"")}
 
 
+async def test_pings_stop_while_one_of_the_owners_phones_gets_no_pushes(
+    pager: Pager, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The tablet that still works may lie in a drawer."""
+    monkeypatch.setattr("unibus.apps.ui.pinger.INTERVAL", 0.1)
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MIN_RETRY_DELAY", 0.1)
+    monkeypatch.setattr("unibus.apps.ui.phones.delivery.MAX_RETRY_DELAY", 0.2)
+    monitor = Monitor()
+    app = web.Application()
+    app.router.add_get("/", monitor.accept)
+    async with (
+        serve(app) as origin,
+        serve_phones(Account(pager.profile), pager.service.url, ping_url=str(origin)) as interface,
+    ):
+        phone = await subscribe(await interface.pair("phone"), pager.service)
+        tablet = await subscribe(await interface.pair("tablet"), pager.service)
+        await monitor.wait_for_ping()
+
+        pager.service.refusals[phone.endpoint] = 1_000_000
+        await pager.fire("Leak")
+        while (await tablet.receive())["title"] != "Leak":
+            pass
+        await wait_until(lambda: bool(pager.session.phone_problems))
+        count = len(monitor.pings)
+        remaining = pager.service.refusals[phone.endpoint]
+        await wait_until(lambda: pager.service.refusals[phone.endpoint] <= remaining - 5)
+        assert len(monitor.pings) <= count + 1  # one may have been in flight
+
+        pager.service.refusals.clear()
+        await monitor.wait_for_ping()
+
+
 async def test_only_a_new_part_pages_again(pager: Pager) -> None:
     hosts = [(name, START) for name in ("db-1", "db-2", "db-3")]
     async with pager.run():
@@ -455,6 +487,25 @@ async def test_a_dead_gateway_is_one_notification(pager: Pager, monkeypatch: pyt
         assert (await pager.receive())["title"].startswith("Resolved: ")
         assert await pager.titles() == []  # nas could not ping, and gets some time for that
         clock.minutes = 6
+        assert await pager.titles() == ["nas is overdue"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "values"), [("set_level", {"level": "none"}), ("snooze", {"seconds": 3600})], ids=["muted", "snoozed"]
+)
+async def test_a_silenced_gateway_alarm_hides_no_overdue_source(
+    pager: Pager, monkeypatch: pytest.MonkeyPatch, setting: str, values: dict[str, object]
+) -> None:
+    own_room = await pager.ada.create_room(f"heartbeat-{pager.handle}")
+    await own_room.add(pager.handle)
+    clock = ReminderClock(monkeypatch)
+    async with pager.run() as page:
+        await call(page, f"rooms/{own_room.id}/notifications/{setting}", **values)
+        await ping(pager.ops, "nas", 1, source="nas")
+        await ping(own_room, "gateway", 1)
+        feeds = pager.session.feeds
+        await wait_until(lambda: all(feeds[room.id].summarize().waiting for room in (pager.ops, own_room)))
+        clock.minutes = 4  # nothing is due until both are overdue
         assert await pager.titles() == ["nas is overdue"]
 
 

@@ -17,6 +17,9 @@ from tests.support.builders import with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
+from unibus._util.profile_files import ProfileFile
+from unibus.apps._sources.tokens import Token, open_tokens
+from unibus.apps.ui.phones.pairing import Pairings
 from unibus.backups import archive
 from unibus.backups.nightly import back_up
 from unibus.backups.nights import BUS, STATE, format_now
@@ -234,6 +237,27 @@ def test_restore_of_services_shows_the_signed_date_and_invite_links(
     output = capsys.readouterr()
     assert re.search(r"backed up (?!2020)\d{4}-.* by ada", output.out)
     assert "invite link of the hosted user gran of the profile host" in output.err
+
+
+def test_repeated_restore_of_services_keeps_revocations(admin: CliUser, manager: ServiceManager) -> None:
+    """A restore lists who would get access, so that the operator can stop, revoke some, and repeat it."""
+    old = unibus.Profile("host", "http://a", admin.home / "host.nk")
+    Pairings(old).publish("https://home.example.org")
+    for name in "kept", "stolen":
+        open_tokens(old).add(Token(name=name))
+        code, _ = Pairings(old).add(name)
+        assert Pairings(old).redeem(code)
+    paths = [file.beside(old.state_path) for file in (ProfileFile.GATEWAY_TOKENS, ProfileFile.UI_BROWSERS)]
+    write_night(admin, {f"config/{path.name}": path.read_bytes() for path in paths})
+
+    restore_services(manager, admin.home, admin.home / "age.key", yes=True)
+    new = load_profile("host")
+    open_tokens(new).revoke("stolen")
+    Pairings(new).remove("stolen")
+    restore_services(manager, admin.home, admin.home / "age.key", yes=True)
+
+    assert [token.name for token in open_tokens(new).list()] == ["kept"]
+    assert [browser.name for browser in Pairings(new).browsers().values()] == ["kept"]
 
 
 def test_restore_of_services_warns_of_an_external_nats_server(

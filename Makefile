@@ -108,12 +108,15 @@ test-long: SUITES := test-slow test-stress test-versions test-desktop test-conta
 test-long: ## all long suites, or those in SUITES, one at a time; keeps logs and prints a table; needs root; hours
 	@tests/run-suites $(SUITES)
 
-check: $(STAMP) ## lint, format, types and layers; the web interface's lint needs npm
+check: TSC := npx --yes --package typescript@7.1.2 tsc
+check: $(STAMP) ## lint, format, types and layers; the web interface's lint and types need npm
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
+	$(TSC) --project src/unibus/apps/ui/types/tsconfig.json
+	$(TSC) --project src/unibus/apps/ui/types/tsconfig.worker.json
 
 docs: $(STAMP) ## regenerate the references and the snapshot of the public API
 	$(BIN)/python -m scripts.cli_reference

@@ -118,6 +118,8 @@ export function Form({ action, submit, danger, onCancel, children }) {
 /**
  * Open a modal form, which closes when `action` succeeds. If the user closes it instead, `onDismiss` is called.
  * Returns a function that closes it as finished.
+ * @param {{title: string, body: unknown, submit?: string, danger?: boolean,
+ *   action?: Function, onDismiss?: Function}} options
  */
 export function openDialog({ title, body, action, onDismiss, ...form }) {
   const dialog = document.body.appendChild(document.createElement("dialog"));
@@ -173,7 +175,7 @@ export const confirmDanger = (title, text, submit, action) =>
 export function Panel({ title, onClose, children }) {
   const panel = useRef();
   useLayoutEffect(() => {
-    const opener = document.activeElement;
+    const opener = /** @type {HTMLElement} */ (document.activeElement);
     (panel.current.querySelector("input") ?? panel.current).focus();
     return () => opener.focus();
   }, []);

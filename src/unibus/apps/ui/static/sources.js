@@ -110,6 +110,7 @@ const PeriodFields = ({ period, required }) => html`
   </div>
   <p><small>Allow for delays: 25 hours suits a daily job.</small></p>`;
 
+/** @param {{count?: any, unit?: any}} fields */
 const readPeriod = ({ count, unit }) => (count ? Math.round(count * unit) : null);
 
 function NewSourceFields({ kinds, rooms, gatewayRooms }) {

@@ -2,6 +2,7 @@
 // encrypted, with a key that the browser never stores.
 const IV_BYTES = 12;
 const values = new Map();
+/** @type {PromiseWithResolvers<void>} */
 const { promise, resolve } = Promise.withResolvers();
 let key;
 let writing = Promise.resolve();

@@ -58,6 +58,7 @@ export async function takeOverShared(name, signal, read, onValue) {
   signal.addEventListener("abort", () => turn?.abort());
 
   try {
+    /** @type {LockOptions} */
     let options = { steal: true };
     for (;;) {
       signal.throwIfAborted();

@@ -17,6 +17,7 @@ export function NeedsAttention({ state }) {
   const items = useLiveResource("attention", `${versions} ${state.waiting} ${state.error}`);
   const { messages = [], states, gaps = [], since } = items.data ?? {};
   const outbox = useOutbox();
+  /** @param {import("./chat/outbox.js").Entry} entry */
   const arrived = ({ room, position }) => position && comparePositions(position, rooms[room]?.last) <= 0;
   useEffect(() => {
     if (items.current) outbox.filter(arrived).forEach(discard);
@@ -51,7 +52,7 @@ export function NeedsAttention({ state }) {
 
 const isWriting = () =>
   document.querySelector("dialog, .staged, .replying, :is(input, textarea):focus") ||
-  document.querySelector(".composer textarea")?.value;
+  /** @type {HTMLTextAreaElement} */ (document.querySelector(".composer textarea"))?.value;
 
 /** A phone may bring the app forward without navigating. Open the page then, unless the user is after something else. */
 export function useOpeningOnReturn(waiting) {

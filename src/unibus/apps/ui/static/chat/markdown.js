@@ -23,7 +23,7 @@ export function endsInFence(text) {
 export function useMarkdown() {
   const [enabled, setEnabled] = useState(localStorage.getItem("markdown") === "true");
   function toggle() {
-    localStorage.setItem("markdown", !enabled);
+    localStorage.setItem("markdown", String(!enabled));
     setEnabled(!enabled);
   }
   return [enabled, toggle];

@@ -41,7 +41,7 @@ const Suggestions = ({ handles, selected, onChoose }) => html`
 
 /**
  * Suggest the room's members while the user types a mention.
- * @param {object} room
+ * @param {{id: string, head: number}} room
  * @param {{current: HTMLTextAreaElement}} input
  * @returns The `list` to draw, `attributes` for the textarea, `update` to call after each input, and `handleKey`,
  *   which returns whether it has used the key.

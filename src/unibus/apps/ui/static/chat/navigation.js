@@ -6,8 +6,8 @@ const TAB_STOPS = "a, button, .prose"; // browsers also stop at whatever can scr
 
 function removeTabStops(node) {
   if (!(node instanceof Element)) return;
-  if (node.matches(TAB_STOPS)) node.tabIndex = -1;
-  for (const element of node.querySelectorAll(TAB_STOPS)) element.tabIndex = -1;
+  if (node.matches(TAB_STOPS)) node.setAttribute("tabindex", "-1");
+  for (const element of node.querySelectorAll(TAB_STOPS)) element.setAttribute("tabindex", "-1");
 }
 
 /** Return the item `step` places from `current`, or the last one in that direction. */

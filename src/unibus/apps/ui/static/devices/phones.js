@@ -136,7 +136,8 @@ const Unreviewed = (former) => html`
   </p>`;
 
 /** `session` is that of a paired browser. */
-function BrowserList({ resource: { data: { origin, browsers = [], to_review = [] } = {}, error }, session }) {
+function BrowserList({ resource: { data, error }, session }) {
+  const { origin, browsers = [], to_review = [] } = data ?? {};
   const canAddPhone = administrator && origin?.startsWith("https:");
   return html`
     <${ErrorText} error=${!error?.temporary && error} />

@@ -21,7 +21,10 @@ function close(tag) {
   shown.delete(tag);
 }
 
-/** Show a `Notice`: see notifications/notice.py. */
+/**
+ * Show a `Notice`: see notifications/notice.py.
+ * @param {{id?: string, title: string, body: string, tag: string, route?: string, priority: number, at?: number}} notice
+ */
 function show({ id, title, body, tag, route, priority, at }) {
   const isLate = Date.now() / 1000 - at > LATE_SECONDS;
   const notification = new Notification(title, {

@@ -12,6 +12,7 @@ export const Snoozes = createContext([]);
 
 const nameOf = ({ handle, source }) => [handle, source].filter(Boolean).join(" · ");
 
+/** @param {{room: string, sender?: string, source?: string}} subject */
 export const snooze = ({ room, sender, source }, seconds) =>
   post(`rooms/${room}/notifications/snooze`, { sender, source, seconds: Number(seconds) });
 

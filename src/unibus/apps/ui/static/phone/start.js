@@ -25,6 +25,7 @@ export async function keepFirstSource(source, session) {
 /** Send it like the curl line does, so that it tests the whole way. */
 async function sendTest({ room, token }) {
   const headers = { Authorization: `Bearer ${token}`, Title: "Test alert" };
+  /** @type {RequestInit} */
   const options = { method: "POST", credentials: "omit", headers, body: "Alerts arrive here." };
   const deadline = Date.now() + GATEWAY_START_MS;
   let response = await fetch(`/${room}`, options);

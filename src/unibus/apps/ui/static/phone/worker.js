@@ -32,7 +32,8 @@ function showAgain({ title, body, tag, data, icon, timestamp, silent, requireInt
 async function showInOrder({ notification, button, pushed_at = 0 }) {
   const { title, tag, silent } = notification;
   const link = new URL(notification.navigate);
-  link.searchParams.set("pushed_at", pushed_at); // every version expects a link in `data`, and uses only its fragment
+  // Every version expects a link in `data`, and uses only its fragment.
+  link.searchParams.set("pushed_at", String(pushed_at));
   const shown = await self.registration.getNotifications({ tag }).catch(() => []);
   const newer = pushed_at && shown.find((item) => readPushedAt(item) > pushed_at);
   if (!newer) return notify({ ...notification, navigate: link.href }, button);

@@ -498,14 +498,17 @@ async def test_a_silenced_gateway_alarm_hides_no_overdue_source(
 ) -> None:
     own_room = await pager.ada.create_room(f"heartbeat-{pager.handle}")
     await own_room.add(pager.handle)
-    clock = ReminderClock(monkeypatch)
     async with pager.run() as page:
         await call(page, f"rooms/{own_room.id}/notifications/{setting}", **values)
-        await ping(pager.ops, "nas", 1, source="nas")
-        await ping(own_room, "gateway", 1)
+    await ping(pager.ops, "nas", 1, source="nas")
+    await ping(own_room, "gateway", 1)
+    clock = ReminderClock(monkeypatch)
+    clock.minutes = 1
+    async with pager.run():
         feeds = pager.session.feeds
         await wait_until(lambda: all(feeds[room.id].summarize().waiting for room in (pager.ops, own_room)))
-        clock.minutes = 4  # nothing is due until both are overdue
+        assert await pager.titles() == []  # senders get a moment after a restart, so nas cannot notify first
+        clock.minutes = 2
         assert await pager.titles() == ["nas is overdue"]
 
 

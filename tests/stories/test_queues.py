@@ -1,0 +1,28 @@
+"""`unibus work` turns any command into a worker. Jobs wait until a worker is free, and are retried if they fail."""
+
+from tests.stories.helpers import create_room, in_background
+from tests.support.cli import CliUser
+from tests.support.cli_devices import history
+
+
+def test_worker_runs_waiting_and_new_jobs(alice: CliUser, bob: CliUser) -> None:
+    create_room(alice, "jobs", "bob")
+    alice.run_ok("send", "jobs", "good morning")
+
+    with in_background(bob, "work", "jobs", "--queue", "upper", "--", "tr", "a-z", "A-Z"):
+        result = alice.run("queue", "submit", "jobs", "--queue", "upper", "--worker", "bob", "ship it")
+
+    assert result.status == 0
+    assert result.out.strip() == "SHIP IT"
+    assert "GOOD MORNING" in history(alice, "jobs")
+
+
+def test_failed_job_is_retried(alice: CliUser) -> None:
+    create_room(alice, "builds")
+    fail_once = "if [ -e tried ]; then echo built; else touch tried; exit 1; fi"
+
+    with in_background(alice, "work", "builds", "--queue", "make", "--backoff", "0", "--", "sh", "-c", fail_once):
+        result = alice.run("queue", "submit", "builds", "--queue", "make", "version 2")
+
+    assert result.status == 0
+    assert result.out.strip() == "built"

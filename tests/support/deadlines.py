@@ -10,8 +10,11 @@ from unibus.server.broker.external import preflight
 from unibus.server.broker.process import config
 from unibus.server.store.kv import bucket, engine, writer
 
-FACTORS = {"real": 1, "long": 10}
-"""By the argument of `pytest.mark.deadlines`. One factor for all deadlines keeps them in their order."""
+FACTORS = {"real": 1, "long": 4}
+"""By the argument of `pytest.mark.deadlines`. One factor for all deadlines keeps them in their order.
+
+A request that an election has lost is retried only at its deadline, so a larger factor would stall the tests.
+"""
 _CONSTANTS = (
     # A write to the KV store.
     (bucket, "REQUEST_TIMEOUT"),

@@ -34,6 +34,7 @@ async def test_daemon_crash_under_load(node: RunningBus) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.deadlines("real")
 async def test_removal_during_a_broker_outage_takes_effect(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with (

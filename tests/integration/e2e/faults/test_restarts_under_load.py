@@ -17,6 +17,8 @@ from unibus.client._sending.batching import PublishFuture
 from unibus.client.messages import Position
 from unibus.model.bodies import History
 
+pytestmark = pytest.mark.deadlines("real")
+
 KILLS, KILL_INTERVAL = 10, 2.0  # seconds
 SEND_INTERVAL = 0.001  # seconds between two messages of one writer
 USERS = ("ada", "bob", "cyd")

@@ -31,7 +31,7 @@ from unibus.server.broker.process.config import MAX_CONTROL_LINE, MAX_PENDING
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.services.limits.log_throttle import UNKNOWN_CLIENTS_BURST
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
 
 OVERFLOW_BYTES = MAX_PENDING + (16 << 20)
 """More than a connection can buffer, including its socket buffers."""

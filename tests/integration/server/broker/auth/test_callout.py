@@ -110,6 +110,7 @@ async def test_policy_error_rejects_login(harness: BrokerHarness) -> None:
     await harness.log.wait_for("login authorization failed")
 
 
+@pytest.mark.deadlines("real")
 async def test_policy_timeout_rejects_login(harness: BrokerHarness) -> None:
     alice = harness.member(ROOM)
     harness.policy.gate.clear()

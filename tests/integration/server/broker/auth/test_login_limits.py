@@ -129,6 +129,7 @@ async def test_log_throttle_is_per_address(tmp_path: Path) -> None:
         assert suppressed_counts(REMOTE_HOST)[-1] == 30
 
 
+@pytest.mark.deadlines("real")
 async def test_expired_login_gets_no_response(tmp_path: Path) -> None:
     policy, alice, bob, now = TablePolicy(), Member(), Member(), 100.0
     policy.rooms |= {alice.user: {ROOM}, bob.user: {ROOM}}

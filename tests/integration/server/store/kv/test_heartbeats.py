@@ -77,6 +77,7 @@ async def test_unannounced_write_is_found_without_a_request(
 
 
 @pytest.mark.system
+@pytest.mark.deadlines("real")
 async def test_writes_resume_after_one_was_lost(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     client = await server.dial()
     async with open_kv_store(server, tmp_path / "replica", bucket) as store:

@@ -197,6 +197,7 @@ async def test_queued_appends_get_consecutive_positions(server: JetStreamServer,
         assert await later.entries("audit", 0, 100) == entries
 
 
+@pytest.mark.deadlines("real")
 async def test_append_that_times_out_in_the_queue_is_not_written(
     server: JetStreamServer, bucket: str, tmp_path: Path
 ) -> None:

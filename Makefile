@@ -115,8 +115,8 @@ check: $(STAMP) ## lint, format, types and layers; the web interface's lint and 
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
-	$(TSC) --project src/unibus/apps/ui/types/tsconfig.json
-	$(TSC) --project src/unibus/apps/ui/types/tsconfig.worker.json
+	$(TSC) --project tests/ui-types/tsconfig.json
+	$(TSC) --project tests/ui-types/tsconfig.worker.json
 
 docs: $(STAMP) ## regenerate the references and the snapshot of the public API
 	$(BIN)/python -m scripts.cli_reference

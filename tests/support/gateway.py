@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
@@ -83,7 +84,8 @@ def run_gateway(user: CliUser, *flags: str) -> Iterator[str]:
         process.terminate()
         result = user.finish(process)
         assert result.status == 0, result
-        assert "tk_" not in result.err
-        assert "pk_" not in result.err
-        assert "internal error" not in result.err
-        assert "Error handling request" not in result.err
+        log = re.sub(r"with bus [\w-]{43}", "with bus ID", result.err)  # a random id can contain a secret's prefix
+        assert "tk_" not in log, log
+        assert "pk_" not in log, log
+        assert "internal error" not in log, log
+        assert "Error handling request" not in log, log

@@ -79,14 +79,18 @@ def test_doctor_follows_the_gateway(ada: CliUser, add_user: UserFactory) -> None
     assert "Test of default" in admin.run_ok("tail", "api", "--since=start", "--no-follow")
     process = admin.start("gateway", "--port=0", "--in-server", "--public-url=https://home.example")
     try:
-        admin.run_ok("tail", "watched-heartbeat", "--since=start", "--limit=1")
+        # Not `run_ok`: if the gateway has already declared its server, `tail` notes that the server can read the room.
+        heartbeat = admin.run("tail", "watched-heartbeat", "--since=start", "--limit=1")
+        assert heartbeat.status == 0, heartbeat
+        assert "The gateway is running." in heartbeat.out
         assert process.stdout is not None
         process.stdout.readline()
         assert diagnose() == (0, ["ok"])
         assert "uses the path /api itself" in admin.run_error("gateway", "token", "add", "second", "--write=api")
     finally:
         process.kill()
-    assert "token 'default' cannot rely on /api" in admin.finish(process).err
+        log = admin.finish(process).err
+    assert "token 'default' cannot rely on /api" in log
     assert diagnose() == (1, ["fail"])
     admin.run_ok("profile", "remove", "gateway")
     assert diagnose()[0] == 0

@@ -6,7 +6,6 @@ import os
 import resource
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -118,16 +117,26 @@ def test_restore_rejects_truncated_or_missing_file(ada: CliUser) -> None:
     assert "no.backup" in error
 
 
+def write_gated_server(gate: Path) -> Path:
+    """Write a nats-server that waits until the named pipe `gate` has been opened for writing and closed again."""
+    os.mkfifo(gate)
+    server = gate.with_name("nats-server")
+    server.write_text(f'#!/bin/sh\n[ -p {gate} ] && read -r _ < {gate}\nexec {binary.find(None)} "$@"\n')
+    server.chmod(0o700)
+    return server
+
+
 @pytest.mark.usefixtures("large_blob")
 @pytest.mark.system
-def test_killed_restore_can_be_retried(ada: CliUser) -> None:
+def test_killed_restore_can_be_retried(ada: CliUser, tmp_path: Path) -> None:
     ada.run_ok("backup", "killed.backup")
-    process = ada.start("restore", "killed.backup", "--data-dir", "killed")
-    while not (ada.home / "killed" / "restoring" / "blobs").exists():
-        assert process.poll() is None
-        time.sleep(0.001)
-    process.kill()
+    gate = tmp_path / "gate"
+    server = write_gated_server(gate)
+    process = ada.start("restore", "killed.backup", "--data-dir", "killed", "--nats-server", str(server))
+    with gate.open("w"):
+        process.kill()
     ada.finish(process)
+    assert (ada.home / "killed" / "restoring" / "blobs").exists()
     assert set(list_names(ada.home / "killed")) <= {"format-3", "lock", "restoring"}
     ada.run_ok("restore", "killed.backup", "--data-dir", "killed")
     assert list_names(ada.home / "killed") == ["blobs", "format-3", "lock", "nats", "unibus.sqlite3"]
@@ -137,10 +146,7 @@ def test_killed_restore_can_be_retried(ada: CliUser) -> None:
 def paused_backup(ada: CliUser, path: Path, *wrapper: str) -> Iterator[subprocess.Popen[bytes]]:
     """Start a backup, and hold it in its last check for the duration of the block."""
     gate = path.parent.with_name("gate")
-    os.mkfifo(gate)
-    server = gate.with_name("nats-server")
-    server.write_text(f'#!/bin/sh\n[ -p {gate} ] && read -r _ < {gate}\nexec {binary.find(None)} "$@"\n')
-    server.chmod(0o700)
+    server = write_gated_server(gate)
     path.parent.mkdir()
     command = [*wrapper, str(UNIBUS), "backup", str(path), "--nats-server", str(server)]
     process = subprocess.Popen(

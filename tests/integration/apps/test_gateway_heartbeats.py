@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from collections.abc import Iterator
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 from tests.support.bus import run_bus
 from tests.support.checks import HOUR, add_source
 from tests.support.clients import TIMEOUT
-from tests.support.gateway import AppBus, run_app_bus, serve_gateway
+from tests.support.gateway import AppBus, serve_gateway
 from unibus import Profile, Room, connect
 from unibus._machine.profile_files import ProfileFile
 from unibus.apps._sources import checks
@@ -25,13 +24,6 @@ from unibus.client._config.identity_file import save_identity
 from unibus.client._logs import changes
 from unibus.crypto.roomkey import seal_to
 from unibus.errors import VerificationError
-
-
-@pytest.fixture(scope="module")
-def app_bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
-    """A separate bus, because the tokens that other modules leave behind affect the gateway's health and status."""
-    with run_app_bus(tmp_path_factory.mktemp("heartbeats")) as bus:
-        yield bus
 
 
 async def test_ping_url(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:

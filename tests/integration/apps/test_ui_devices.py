@@ -104,9 +104,10 @@ async def test_admin_changes_accept_the_code(http: ClientSession, bus: BusEndpoi
 
 async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_path: Path) -> None:
     account = account_of("carol", bus.url, tmp_path)
+    code = new_recovery_code()  # other tests need OTHER_CODE to stay unregistered
     async with open_ui(account) as http:
         assert (await wait_phase(http, "ready"))["new_devices"] == []
-        await call(http, "recovery-code/register", code=OTHER_CODE, retyped=OTHER_CODE)
+        await call(http, "recovery-code/register", code=code, retyped=code)
     async with bus.connect_as("carol") as thief:
         await thief.devices.add("spare", new_identity(tmp_path / "spare.nk"))
         await thief.devices.revoke("spare")
@@ -116,7 +117,7 @@ async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_pa
         await call(http, "devices/confirm", id=notice["id"])
     async with open_ui(account) as http:
         assert (await wait_phase(http, "ready"))["new_devices"] == []
-    assert not any(OTHER_CODE[:11].encode() in content for content in read_tree(tmp_path).values())
+    assert not any(code[:11].encode() in content for content in read_tree(tmp_path).values())
 
 
 async def test_link_token_needs_its_own_form_and_an_answer(

@@ -79,10 +79,12 @@ def test_doctor_follows_the_gateway(ada: CliUser, add_user: UserFactory) -> None
     assert "Test of default" in admin.run_ok("tail", "api", "--since=start", "--no-follow")
     process = admin.start("gateway", "--port=0", "--in-server", "--public-url=https://home.example")
     try:
-        # Not `run_ok`: if the gateway has already declared its server, `tail` notes that the server can read the room.
         heartbeat = admin.run("tail", "watched-heartbeat", "--since=start", "--limit=1")
         assert heartbeat.status == 0, heartbeat
         assert "The gateway is running." in heartbeat.out
+        # `tail` prints this note only if the gateway declared its server before `tail` opened the room.
+        note = "watched-heartbeat: readable by https://home.example, which can also write and answer as watched\n"
+        assert heartbeat.err in {"", note}
         assert process.stdout is not None
         process.stdout.readline()
         assert diagnose() == (0, ["ok"])

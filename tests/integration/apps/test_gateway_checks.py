@@ -4,7 +4,7 @@ import asyncio
 import json
 import shutil
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -12,7 +12,7 @@ from aiohttp import web
 
 from tests.support.broker.harness import eventually
 from tests.support.checks import HOUR, HOURLY, CheckClock, Source, add_source
-from tests.support.gateway import AppBus, run_app_bus, serve_gateway
+from tests.support.gateway import AppBus, serve_gateway
 from unibus import Client, Profile, connect
 from unibus._machine.profile_files import ProfileFile, list_for_backup
 from unibus.apps._public_address import AddressResult
@@ -27,47 +27,41 @@ DAY = 24 * HOUR
 NO_BUS = "http://127.0.0.1:1"
 
 
-@pytest.fixture(scope="module")
-def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
-    with run_app_bus(tmp_path_factory.mktemp("checks")) as bus:
-        yield bus
-
-
 @pytest.fixture(autouse=True)
-def clock(bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> CheckClock:
-    delete_gateway_files(bus)
+def clock(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> CheckClock:
+    delete_gateway_files(app_bus)
     return CheckClock(monkeypatch)
 
 
 @pytest.fixture
-async def ada(bus: AppBus) -> AsyncIterator[Client]:
-    async with connect(bus.url, bus.ada) as client:
+async def ada(app_bus: AppBus) -> AsyncIterator[Client]:
+    async with connect(app_bus.url, app_bus.ada) as client:
         yield client
 
 
 @pytest.fixture
-async def source(bus: AppBus, ada: Client) -> Source:
-    return await add_source(bus, ada)
+async def source(app_bus: AppBus, ada: Client) -> Source:
+    return await add_source(app_bus, ada)
 
 
-def locate(bus: AppBus, file: ProfileFile) -> Path:
-    return file.beside(Profile("app", bus.url, bus.app.identity).state_path)
+def locate(app_bus: AppBus, file: ProfileFile) -> Path:
+    return file.beside(Profile("app", app_bus.url, app_bus.app.identity).state_path)
 
 
-def delete_gateway_files(bus: AppBus) -> None:
-    shutil.rmtree(locate(bus, ProfileFile.GATEWAY_CHECKS), ignore_errors=True)
+def delete_gateway_files(app_bus: AppBus) -> None:
+    shutil.rmtree(locate(app_bus, ProfileFile.GATEWAY_CHECKS), ignore_errors=True)
     for file in (ProfileFile.GATEWAY_CHECKS, ProfileFile.GATEWAY_STATUS, ProfileFile.GATEWAY_TOKENS):
-        locate(bus, file).unlink(missing_ok=True)
+        locate(app_bus, file).unlink(missing_ok=True)
 
 
-def read_version(bus: AppBus) -> object:
-    return json.loads(locate(bus, ProfileFile.GATEWAY_TOKENS).read_text())["version"]
+def read_version(app_bus: AppBus) -> object:
+    return json.loads(locate(app_bus, ProfileFile.GATEWAY_TOKENS).read_text())["version"]
 
 
-async def test_pings_store_nothing_whatever_the_retention(bus: AppBus, source: Source) -> None:
+async def test_pings_store_nothing_whatever_the_retention(app_bus: AppBus, source: Source) -> None:
     await source.room.set_retention(max_age=30 * DAY, max_bytes=None)
     await source.gateway.set_schedule(source.name, Schedule(period=32 * DAY))
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         responses = await asyncio.gather(*(http.get(source.ping_path) for _ in range(120)))
         assert {response.status for response in responses} == {200}
         assert (source.report().state, len(source.report().results)) == ("ok", 100)
@@ -75,9 +69,9 @@ async def test_pings_store_nothing_whatever_the_retention(bus: AppBus, source: S
 
 
 async def test_a_dead_job_is_an_ordinary_alert_until_its_check_is_removed(
-    bus: AppBus, source: Source, clock: CheckClock
+    app_bus: AppBus, source: Source, clock: CheckClock
 ) -> None:
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         await clock.skip(source.gateway, HOUR)
         (overdue,) = await source.wait_for_messages(1)
         event = json.loads(await (await http.get(f"/{source.name}/json?poll=1")).text())
@@ -90,15 +84,15 @@ async def test_a_dead_job_is_an_ordinary_alert_until_its_check_is_removed(
         assert f"unibus gateway token pause {source.name}" in again.message.text
 
     await source.gateway.remove_check(source.name)
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         assert (await http.get(source.ping_path)).status == 401
         await eventually(lambda: not source.gateway.checks.list_keys())
-    assert (await source.open_alerts(), read_version(bus)) == ([], 1)
+    assert (await source.open_alerts(), read_version(app_bus)) == ([], 1)
 
 
-async def test_a_hung_job_and_a_pause(bus: AppBus, source: Source, clock: CheckClock) -> None:
+async def test_a_hung_job_and_a_pause(app_bus: AppBus, source: Source, clock: CheckClock) -> None:
     await source.gateway.set_schedule(source.name, build_schedule(period=DAY, grace=HOUR))
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         await clock.wait_for(source.gateway)
         await http.get(f"{source.ping_path}/start")
         await clock.skip(source.gateway, HOUR)
@@ -109,9 +103,9 @@ async def test_a_hung_job_and_a_pause(bus: AppBus, source: Source, clock: CheckC
         await source.gateway.pause(source.name, clock.now() + 7 * DAY)
         await source.wait_for_messages(2)
         await http.get(f"{source.ping_path}/fail")
-        assert (source.report().state, read_version(bus)) == ("paused", 3)
+        assert (source.report().state, read_version(app_bus)) == ("paused", 3)
         await clock.skip(source.gateway, 7 * DAY)
-        await eventually(lambda: read_version(bus) == 2)
+        await eventually(lambda: read_version(app_bus) == 2)
         assert await source.open_alerts() == []
 
         await clock.skip(source.gateway, HOUR)
@@ -121,10 +115,10 @@ async def test_a_hung_job_and_a_pause(bus: AppBus, source: Source, clock: CheckC
 
 @pytest.mark.parametrize("cause", ["stopped", "restored", "suspended"])
 async def test_downtime_pages_only_for_the_job_that_died(
-    bus: AppBus, ada: Client, source: Source, clock: CheckClock, monkeypatch: pytest.MonkeyPatch, cause: str
+    app_bus: AppBus, ada: Client, source: Source, clock: CheckClock, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
-    dead = await add_source(bus, ada)
-    async with serve_gateway(bus, source.secret) as http:
+    dead = await add_source(app_bus, ada)
+    async with serve_gateway(app_bus, source.secret) as http:
         await http.get(source.ping_path)
         await clock.wait_for(source.gateway)
         backup = {path: path.read_bytes() for path in list_for_backup(source.gateway.profile.state_path)}
@@ -135,16 +129,16 @@ async def test_downtime_pages_only_for_the_job_that_died(
     if cause != "suspended":
         clock.offset += 8 * HOUR
     if cause == "restored":
-        delete_gateway_files(bus)
+        delete_gateway_files(app_bus)
         for path, content in backup.items():
             path.parent.mkdir(exist_ok=True)
             path.write_bytes(content)
 
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         await clock.skip(source.gateway, HOUR / 2)
         await http.get(source.ping_path)
         assert await dead.open_alerts() == []
-    async with serve_gateway(bus, source.secret):
+    async with serve_gateway(app_bus, source.secret):
         await clock.skip(source.gateway, HOUR / 2)
         _, overdue = await dead.wait_for_messages(2)
     assert (overdue.headers["priority"], "could not take pings" in overdue.text) == ("5", True)
@@ -154,15 +148,15 @@ async def test_downtime_pages_only_for_the_job_that_died(
 
 
 async def test_a_damaged_check_file_costs_neither_the_deadline_nor_the_excuse(
-    bus: AppBus, source: Source, clock: CheckClock, caplog: pytest.LogCaptureFixture
+    app_bus: AppBus, source: Source, clock: CheckClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         await http.get(source.ping_path)
         await clock.wait_for(source.gateway)
-    (path,) = locate(bus, ProfileFile.GATEWAY_CHECKS).iterdir()
+    (path,) = locate(app_bus, ProfileFile.GATEWAY_CHECKS).iterdir()
     path.write_text("{")
     clock.offset += 8 * HOUR
-    async with serve_gateway(bus, source.secret):
+    async with serve_gateway(app_bus, source.secret):
         await clock.skip(source.gateway, HOUR)
         *_, overdue = await source.wait_for_messages(3)
     assert ("Last heard" in overdue.text, "could not take pings" in overdue.text) == (True, True)
@@ -170,16 +164,16 @@ async def test_a_damaged_check_file_costs_neither_the_deadline_nor_the_excuse(
     assert [result.outcome for result in source.report().results] == ["overdue"]
 
 
-async def test_a_damaged_status_file_is_replaced(bus: AppBus, source: Source, clock: CheckClock) -> None:
-    locate(bus, ProfileFile.GATEWAY_STATUS).write_text("")
+async def test_a_damaged_status_file_is_replaced(app_bus: AppBus, source: Source, clock: CheckClock) -> None:
+    locate(app_bus, ProfileFile.GATEWAY_STATUS).write_text("")
     assert source.report().state == "new"
-    async with serve_gateway(bus, source.secret):
+    async with serve_gateway(app_bus, source.secret):
         await clock.wait_for(source.gateway)
-    assert json.loads(locate(bus, ProfileFile.GATEWAY_STATUS).read_text())["available_at"] > 0
+    assert json.loads(locate(app_bus, ProfileFile.GATEWAY_STATUS).read_text())["available_at"] > 0
 
 
-async def test_a_token_cannot_resolve_its_checks_failure(bus: AppBus, source: Source) -> None:
-    async with serve_gateway(bus, source.secret) as http:
+async def test_a_token_cannot_resolve_its_checks_failure(app_bus: AppBus, source: Source) -> None:
+    async with serve_gateway(app_bus, source.secret) as http:
         await http.get(f"{source.ping_path}/fail")
         response = await http.delete(f"/{source.name}/{source.name} heartbeat")
         assert response.status == 400
@@ -188,7 +182,7 @@ async def test_a_token_cannot_resolve_its_checks_failure(bus: AppBus, source: So
 
 
 async def test_a_failed_address_delays_an_alert_but_not_for_ever(
-    bus: AppBus, source: Source, clock: CheckClock, monkeypatch: pytest.MonkeyPatch
+    app_bus: AppBus, source: Source, clock: CheckClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     result = AddressResult("never-answered")
     probes = []
@@ -200,7 +194,7 @@ async def test_a_failed_address_delays_an_alert_but_not_for_ever(
     monkeypatch.setattr("unibus.apps.gateway.server.probe_address", probe)
     monkeypatch.setattr("unibus.apps.gateway.outages.PROBE_INTERVAL", 10 * DAY)  # only a deadline causes a probe
     monkeypatch.setattr("unibus.apps.gateway.outages.PROBE_RETRY_INTERVAL", 0)
-    async with serve_gateway(bus, source.secret, server_origin="https://home.example"):
+    async with serve_gateway(app_bus, source.secret, server_origin="https://home.example"):
         await clock.wait_for(source.gateway)
         result = AddressResult("fails")
         clock.offset += 2 * HOUR
@@ -212,35 +206,35 @@ async def test_a_failed_address_delays_an_alert_but_not_for_ever(
         assert "could not take pings" in overdue.text
 
 
-async def test_reports_are_kept_while_the_bus_is_down(bus: AppBus, source: Source) -> None:
-    async with serve_gateway(bus, source.secret, url=NO_BUS, timeout=0.5) as http:
+async def test_reports_are_kept_while_the_bus_is_down(app_bus: AppBus, source: Source) -> None:
+    async with serve_gateway(app_bus, source.secret, url=NO_BUS, timeout=0.5) as http:
         assert (await http.post(f"{source.ping_path}/3", data="secret output")).status == 200
         assert (await http.get(source.ping_path)).status == 200
     assert not any(b"secret output" in path.read_bytes() for path in list_for_backup(source.gateway.profile.state_path))
-    async with serve_gateway(bus, source.secret):
+    async with serve_gateway(app_bus, source.secret):
         messages = await source.wait_for_messages(2)
     assert [message.text for message in messages] == ["Exit status 3", "Ping received."]
 
 
 async def test_a_failure_that_cannot_be_saved_is_sent_or_refused(
-    bus: AppBus, source: Source, caplog: pytest.LogCaptureFixture
+    app_bus: AppBus, source: Source, caplog: pytest.LogCaptureFixture
 ) -> None:
-    locate(bus, ProfileFile.GATEWAY_CHECKS).touch()  # in place of the directory
-    async with serve_gateway(bus, source.secret) as http:
+    locate(app_bus, ProfileFile.GATEWAY_CHECKS).touch()  # in place of the directory
+    async with serve_gateway(app_bus, source.secret) as http:
         assert (await http.get(f"{source.ping_path}/fail")).status == 200
         assert len(await source.open_alerts()) == 1
         assert (await http.get(source.ping_path)).status == 200
     assert "cannot save the check" in caplog.text
-    async with serve_gateway(bus, source.secret, url=NO_BUS, timeout=0.5) as http:
+    async with serve_gateway(app_bus, source.secret, url=NO_BUS, timeout=0.5) as http:
         assert (await http.get(f"{source.ping_path}/fail")).status == 503
 
 
 async def test_a_lost_room_is_retried_and_delays_no_other_check(
-    bus: AppBus, ada: Client, source: Source, clock: CheckClock, caplog: pytest.LogCaptureFixture
+    app_bus: AppBus, ada: Client, source: Source, clock: CheckClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    other = await add_source(bus, ada)
+    other = await add_source(app_bus, ada)
     await source.room.remove("app")
-    async with serve_gateway(bus, other.secret):
+    async with serve_gateway(app_bus, other.secret):
         await clock.skip(source.gateway, HOUR)
         await other.wait_for_messages(1)
         await eventually(lambda: f"cannot report the check of {source.name!r}" in caplog.text)
@@ -263,14 +257,14 @@ async def leave_as_0_3(source: Source, activity: Activity) -> None:
         await room.send(build_legacy_ping(source.name, HOUR), source=source.name)
 
 
-async def test_an_upgrade_keeps_deadlines_and_failures_and_allows_a_rollback(bus: AppBus, ada: Client) -> None:
-    healthy, overdue, failed = [await add_source(bus, ada) for _ in range(3)]
+async def test_an_upgrade_keeps_deadlines_and_failures_and_allows_a_rollback(app_bus: AppBus, ada: Client) -> None:
+    healthy, overdue, failed = [await add_source(app_bus, ada) for _ in range(3)]
     gateway = healthy.gateway
     now = time.time()
     await leave_as_0_3(healthy, Activity(ping_at=now - 600))
     await leave_as_0_3(overdue, Activity(ping_at=now - 2 * HOUR))
     await leave_as_0_3(failed, Activity(ping_at=now - 600, failed_at=now - 60))
-    async with serve_gateway(bus, healthy.secret) as http:
+    async with serve_gateway(app_bus, healthy.secret) as http:
         await healthy.wait_for_messages(2)
         assert await healthy.open_alerts(after_hours=99) == []
         assert healthy.report().due_at == now - 600 + HOUR
@@ -285,10 +279,10 @@ async def test_an_upgrade_keeps_deadlines_and_failures_and_allows_a_rollback(bus
     assert (activity[failed.name].ping_at > now, activity[failed.name].failed_at) == (True, 0)
     assert activity[healthy.name].failed_at > now
     assert all(token.heartbeat and token.heartbeat.retired for token in gateway.tokens.list())
-    assert read_version(bus) == 2
+    assert read_version(app_bus) == 2
 
 
-async def test_commands_beside_a_running_gateway_of_0_3(bus: AppBus, source: Source) -> None:
+async def test_commands_beside_a_running_gateway_of_0_3(app_bus: AppBus, source: Source) -> None:
     async def report_health(_request: web.Request) -> web.Response:
         return web.json_response({"healthy": True})
 
@@ -307,7 +301,7 @@ async def test_commands_beside_a_running_gateway_of_0_3(bus: AppBus, source: Sou
             await gateway.pause(source.name, time.time() + DAY)
 
         await gateway.set_schedule(source.name, HOURLY)
-        assert (len(await source.open_alerts(after_hours=2)), read_version(bus)) == (1, 2)
+        assert (len(await source.open_alerts(after_hours=2)), read_version(app_bus)) == (1, 2)
         await gateway.remove_check(source.name)
         assert await source.open_alerts(after_hours=2) == []
 
@@ -318,27 +312,27 @@ async def test_commands_beside_a_running_gateway_of_0_3(bus: AppBus, source: Sou
 
 
 async def test_schedule_history_and_pause_commands(
-    bus: AppBus, source: Source, monkeypatch: pytest.MonkeyPatch
+    app_bus: AppBus, source: Source, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(bus.app.environment, "PYTHONTZPATH", "")  # like a host without time zone data
-    monkeypatch.setitem(bus.app.environment, "PYTHONUNBUFFERED", "1")  # a fresh interpreter, which reads that
+    monkeypatch.setitem(app_bus.app.environment, "PYTHONTZPATH", "")  # like a host without time zone data
+    monkeypatch.setitem(app_bus.app.environment, "PYTHONUNBUFFERED", "1")  # a fresh interpreter, which reads that
     expect = ("gateway", "token", "expect", source.name, "--zone=Asia/Tokyo")
-    assert "bad hour" in bus.app.run_error(*expect, "30 25 * * 1")
-    notes = bus.app.run(*expect, "30 2 * * 1", "--grace=20m").err
+    assert "bad hour" in app_bus.app.run_error(*expect, "30 25 * * 1")
+    notes = app_bus.app.run(*expect, "30 2 * * 1", "--grace=20m").err
     assert (notes.count("02:30 JST"), "only while the gateway runs" in notes) == (3, True)
-    async with serve_gateway(bus, source.secret) as http:
+    async with serve_gateway(app_bus, source.secret) as http:
         await http.get(f"{source.ping_path}/start")
         await http.get(f"{source.ping_path}/7")
-    start, failure = bus.app.run_json("gateway", "token", "history", source.name)
+    start, failure = app_bus.app.run_json("gateway", "token", "history", source.name)
     (alert,) = await source.messages()
     assert (start["outcome"], failure["exit_status"], failure["position"]) == ("start", "7", str(alert.position))
 
-    assert "in the future" in bus.app.run_error("gateway", "token", "pause", source.name, "2020-01-01")
-    bus.app.run_ok("gateway", "token", "pause", source.name, "7d")
-    (listed,) = bus.app.run_json("gateway", "token", "list")
+    assert "in the future" in app_bus.app.run_error("gateway", "token", "pause", source.name, "2020-01-01")
+    app_bus.app.run_ok("gateway", "token", "pause", source.name, "7d")
+    (listed,) = app_bus.app.run_json("gateway", "token", "list")
     assert (listed["state"], listed["cron"], listed["grace"]) == ("paused", "30 2 * * 1", 1200)
-    bus.app.run_ok("gateway", "token", "pause", source.name, "off")
+    app_bus.app.run_ok("gateway", "token", "pause", source.name, "off")
     assert source.report().state == "new"
-    assert read_version(bus) == 3
-    bus.app.run_json("gateway", "token", "expect", source.name, "8d")  # as a refused rollback advises
-    assert read_version(bus) == 2
+    assert read_version(app_bus) == 3
+    app_bus.app.run_json("gateway", "token", "expect", source.name, "8d")  # as a refused rollback advises
+    assert read_version(app_bus) == 2

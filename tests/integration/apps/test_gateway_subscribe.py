@@ -13,27 +13,21 @@ import aiohttp
 import pytest
 
 from tests.support.bus import run_bus
-from tests.support.gateway import AppBus, populate, run_app_bus, run_gateway, serve_gateway
+from tests.support.gateway import AppBus, populate, run_gateway, serve_gateway
 from unibus import Room, connect
 from unibus.apps.gateway.routes import subscribe
 from unibus.crypto.identity import IdentityKeys
 
 
 @pytest.fixture(scope="module")
-def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
-    with run_app_bus(tmp_path_factory.mktemp("subscribe")) as bus:
-        yield bus
-
-
-@pytest.fixture(scope="module")
-def gateway(bus: AppBus) -> Iterator[str]:
-    with run_gateway(bus.app, "--timeout", "60") as url:
+def gateway(app_bus: AppBus) -> Iterator[str]:
+    with run_gateway(app_bus.app, "--timeout", "60") as url:
         yield url
 
 
 @pytest.fixture
-async def rooms(bus: AppBus, request: pytest.FixtureRequest) -> AsyncIterator[list[Room]]:
-    async with connect(bus.url, bus.ada) as client:
+async def rooms(app_bus: AppBus, request: pytest.FixtureRequest) -> AsyncIterator[list[Room]]:
+    async with connect(app_bus.url, app_bus.ada) as client:
         rooms = [await client.create_room(f"{letter}-{request.node.name[:30]}") for letter in "ab"]
         for room in rooms:
             await room.add("app")
@@ -41,8 +35,8 @@ async def rooms(bus: AppBus, request: pytest.FixtureRequest) -> AsyncIterator[li
 
 
 @pytest.fixture
-async def phone(bus: AppBus, gateway: str, rooms: list[Room]) -> AsyncIterator[aiohttp.ClientSession]:
-    token = bus.add_token(rooms[0].name, *(f"--read={room.name}" for room in rooms))
+async def phone(app_bus: AppBus, gateway: str, rooms: list[Room]) -> AsyncIterator[aiohttp.ClientSession]:
+    token = app_bus.add_token(rooms[0].name, *(f"--read={room.name}" for room in rooms))
     headers = {"Authorization": aiohttp.encode_basic_auth("phone", token)}
     async with aiohttp.ClientSession(gateway, headers=headers) as session:
         yield session
@@ -59,12 +53,12 @@ async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "")
 
 @pytest.mark.extended
 async def test_message_from_a_revoked_device_is_marked(
-    bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
+    app_bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
 ) -> None:
     room, stolen = rooms[0], IdentityKeys.from_secret(b"stolen".ljust(32))
-    async with connect(bus.url, bus.ada) as ada:
+    async with connect(app_bus.url, app_bus.ada) as ada:
         await ada.devices.add("stolen", stolen)
-        async with connect(bus.url, stolen) as thief:
+        async with connect(app_bus.url, stolen) as thief:
             await (await thief.room(room.name)).send("forged")
         await ada.devices.revoke("stolen")
         await (await ada.room(room.name)).send("genuine")
@@ -150,11 +144,14 @@ async def test_long_message_links_to_its_text(phone: aiohttp.ClientSession, room
         assert await response.text() == "é" * 100_000
 
 
-async def test_keepalives_until_revocation(bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_keepalives_until_revocation(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscribe, "KEEPALIVE_INTERVAL", 0.05)
-    async with serve_gateway(bus, bus.add_token("idle", "--read", "ops")) as http, http.ws_connect("/ops/ws") as socket:
+    async with (
+        serve_gateway(app_bus, app_bus.add_token("idle", "--read", "ops")) as http,
+        http.ws_connect("/ops/ws") as socket,
+    ):
         assert [(await socket.receive_json())["event"] for _ in range(3)] == ["open", "keepalive", "keepalive"]
-        bus.app.run_ok("gateway", "token", "revoke", "idle")
+        app_bus.app.run_ok("gateway", "token", "revoke", "idle")
         assert {message.json()["event"] async for message in socket} <= {"keepalive"}
         assert socket.close_code == aiohttp.WSCloseCode.POLICY_VIOLATION
 

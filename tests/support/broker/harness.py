@@ -27,7 +27,7 @@ from unibus.crypto.nkeys import DeviceId, SigningKey, encode_public
 from unibus.errors import NotFoundError, UnknownUserError
 from unibus.model import subjects
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.services.interfaces import Grants
 
@@ -282,7 +282,7 @@ def build_broker(
     **arguments: Any,
 ) -> Broker:
     """Create a broker with its supervisor. `random` generates the daemon's keys."""
-    return Broker(ServerSupervisor(options, log, random), policy, log, **arguments)
+    return Broker(NatsSupervisor(options, log, random), policy, log, **arguments)
 
 
 @dataclass

@@ -64,7 +64,7 @@ class JetStreamServer:
 
 @dataclass
 class StorageLink:
-    """A `StorageServer` for the servers above, which always sync."""
+    """A `StorageNats` for the servers above, which always sync."""
 
     dial: Callable[[], Awaitable[Client]]
     is_damaged: Callable[[], bool] = lambda: False

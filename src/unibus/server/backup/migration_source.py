@@ -36,7 +36,7 @@ from unibus.server.backup.export import write_snapshots
 from unibus.server.backup.migration_marker import MigrationMarker, check_not_migrated, read_marker, write_marker
 from unibus.server.backup.verify import verify
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
-from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryServer, temporary_server
+from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_server
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import (
     CONVERSION_MARKER_FILE,
@@ -271,7 +271,7 @@ async def read_source(
 
 
 async def _open_kv(
-    data_dir: Path, server: TemporaryServer, stack: AsyncExitStack, clock: Callable[[], float]
+    data_dir: Path, server: TemporaryNats, stack: AsyncExitStack, clock: Callable[[], float]
 ) -> tuple[Store, BlobStore]:
     """Open a single node's KV store, and wait for its local replica to catch up with the server."""
     store = await KvStore.open(

@@ -11,7 +11,7 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.stream import rooms_stream, snapshot, stream_import
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
@@ -23,7 +23,7 @@ from unibus.server.services.limits.reserve import measure_space
 class StreamAdmin:
     """Purges, exports and imports stored messages."""
 
-    def __init__(self, supervisor: ServerSupervisor) -> None:
+    def __init__(self, supervisor: NatsSupervisor) -> None:
         self._supervisor = supervisor
         self._options = supervisor.options
         self._loss_detector = supervisor.loss_detector
@@ -89,7 +89,7 @@ class StreamAdmin:
 class ClusterAdmin:
     """Changes replica counts and cluster membership."""
 
-    def __init__(self, supervisor: ServerSupervisor) -> None:
+    def __init__(self, supervisor: NatsSupervisor) -> None:
         self._supervisor = supervisor
         self._options = supervisor.options
 

@@ -19,9 +19,9 @@ from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
-from unibus.server.broker.process.status import ServerStatus
-from unibus.server.broker.session.services import ServerSession
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.process.status import NatsStatus
+from unibus.server.broker.session.services import NatsSession
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.stream import erasure, rooms_stream
 from unibus.server.services.interfaces import (
     AccessPolicy,
@@ -55,7 +55,7 @@ class Broker:
 
     def __init__(
         self,
-        supervisor: ServerSupervisor,
+        supervisor: NatsSupervisor,
         policy: AccessPolicy,
         log: FilteringBoundLogger,
         *,
@@ -212,7 +212,7 @@ class Broker:
             await session.members.disconnect(user, None)
 
 
-def _session_fields(session: ServerSession, server: ServerStatus | None) -> dict[str, Any]:
+def _session_fields(session: NatsSession, server: NatsStatus | None) -> dict[str, Any]:
     """Return the fields of `BrokerStatus` that need a session. Most also need the server to be up."""
     fields: dict[str, Any] = {
         "reserve": session.limits is not None,

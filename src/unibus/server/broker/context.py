@@ -7,7 +7,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import UnibusError
 from unibus.server.broker.cluster.peers import PeerConfirmations
-from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import LossDetector
@@ -45,7 +45,7 @@ class SessionContext:
     """Settings and collaborators that outlive a session. `Broker` documents the clocks."""
 
     options: BrokerOptions
-    server: ServerBackend
+    server: NatsBackend
     keys: BrokerKeys
     loss_detector: LossDetector
     policy: AccessPolicy

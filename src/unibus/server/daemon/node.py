@@ -16,7 +16,7 @@ from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.context import BrokerHooks
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health_report import HealthChecker
@@ -97,7 +97,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     check_data_dir(
         options.data_dir, options.store, in_cluster=options.cluster is not None, external=options.nats_url is not None
     )
-    server = ServerSupervisor(broker_options(options, certificates), log)
+    server = NatsSupervisor(broker_options(options, certificates), log)
     state = await open_state(options, data_dir, server, stack, log)
 
     broker = _create_broker(server, state, metrics)
@@ -123,7 +123,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
 
 
-def _create_broker(server: ServerSupervisor, state: NodeState, metrics: Metrics) -> Broker:
+def _create_broker(server: NatsSupervisor, state: NodeState, metrics: Metrics) -> Broker:
     options = state.options
     auditor = BrokerAuditor(state.audit, metrics, state.cache, options.bus_auth)
     peers = None

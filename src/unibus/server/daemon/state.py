@@ -8,7 +8,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import ConfigurationError, NodeOutdatedError, StartupError, StorageUnavailableError
 from unibus.crypto.nkeys import DeviceId
 from unibus.server.backup.restore_log import read_replay_cutoff
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.stores import Stores, open_stores
@@ -90,7 +90,7 @@ class NodeState:
 
 
 async def open_state(
-    options: Options, data_dir: DataDir, server: ServerSupervisor, stack: AsyncExitStack, log: FilteringBoundLogger
+    options: Options, data_dir: DataDir, server: NatsSupervisor, stack: AsyncExitStack, log: FilteringBoundLogger
 ) -> NodeState:
     """Open the stores until `stack` closes.
 

@@ -14,7 +14,7 @@ from unibus._errors import ConfigurationError, StartupError, StorageUnavailableE
 from unibus._util.files import shell_quote
 from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
-from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
@@ -51,7 +51,7 @@ class Stores:
 
 async def open_stores(
     options: Options,
-    server: ServerSupervisor,
+    server: NatsSupervisor,
     peers: PeerTracker,
     damage: DamageTracker,
     stack: AsyncExitStack,

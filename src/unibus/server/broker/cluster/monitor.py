@@ -17,7 +17,7 @@ from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
 from unibus.server.broker.consumers.listing import delete_orphans
-from unibus.server.broker.process.status import ServerStatus, fetch_leader
+from unibus.server.broker.process.status import NatsStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
@@ -75,7 +75,7 @@ class ClusterMonitor:
         """Seconds until the server's status should be fetched for the next `poll`."""
         return _STATUS_INTERVAL if self._active.is_set() else _IDLE_STATUS_INTERVAL
 
-    async def poll(self, server_status: ServerStatus, on_deleted: Callable[[str], None]) -> None:
+    async def poll(self, server_status: NatsStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
 
         An idle cluster is asked less often, unless `server_status` shows a change.

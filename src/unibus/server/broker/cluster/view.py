@@ -8,7 +8,7 @@ from pydantic import BaseModel, ValidationError
 from unibus._errors import BrokerUnavailableError
 from unibus.model.api.health import ClusterStatus, RouteStatus, StreamStatus
 from unibus.model.subjects import STREAM
-from unibus.server.broker.process.status import ServerClusterStatus
+from unibus.server.broker.process.status import NatsClusterStatus
 from unibus.server.broker.stream.replicas import ReplicationState
 
 
@@ -49,7 +49,7 @@ def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
     return tuple(peers[name] for name in sorted(peers))
 
 
-def find_quorum_problem(routes: ServerClusterStatus, peers: Sequence[RoutePeer], configured_size: int) -> str:
+def find_quorum_problem(routes: NatsClusterStatus, peers: Sequence[RoutePeer], configured_size: int) -> str:
     """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
     size, online = max(routes.size, configured_size), len(peers) + 1
     # An isolated leader takes seconds to step down, but its routes close sooner.
@@ -70,7 +70,7 @@ def find_stream_problem(messages: ReplicationState | None) -> str:
 
 
 def build_status(
-    routes: ServerClusterStatus,
+    routes: NatsClusterStatus,
     peers: Sequence[RoutePeer],
     streams: Mapping[str, ReplicationState],
     *,

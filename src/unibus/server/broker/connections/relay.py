@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.connections.registry import PENDING_TIMEOUT, ConnectionRegistry
-from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.services.interfaces import RelayedConnection
 
 GREETING_TIMEOUT = 5.0
@@ -24,7 +24,7 @@ _HOP_FIELDS = frozenset({"client_ip", "connect_urls", "tls_available", "tls_requ
 
 @asynccontextmanager
 async def open_relay(
-    endpoint: ServerEndpoint, registry: ConnectionRegistry, client_address: str, forwarded: bool
+    endpoint: NatsAddress, registry: ConnectionRegistry, client_address: str, forwarded: bool
 ) -> AsyncIterator[RelayedConnection]:
     """Open an unauthenticated connection whose login counts as coming from `client_address`.
 

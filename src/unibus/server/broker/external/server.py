@@ -22,7 +22,7 @@ from unibus.server.broker.consumers import listing
 from unibus.server.broker.external import preflight
 from unibus.server.broker.external.probe import CalloutProbe
 from unibus.server.broker.process.connz import fetch_connections
-from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.settings.options import BrokerOptions, ExternalOptions
 from unibus.server.broker.system_connections import SystemConnections, connect_ingest
 
@@ -34,8 +34,8 @@ _RETRY_INTERVAL = 0.02
 _DELIVERY_PREFIX = "dlv."
 
 
-class ExternalServer:
-    """Implements `ServerBackend` without owning a process. `clock` returns Unix seconds."""
+class ExternalNats:
+    """Implements `NatsBackend` without owning a process. `clock` returns Unix seconds."""
 
     kind = "external"
 
@@ -76,12 +76,12 @@ class ExternalServer:
     async def config_digest(self) -> None:
         """Return None, because the daemon did not write the configuration."""
 
-    async def wait_ready(self) -> ServerEndpoint:
+    async def wait_ready(self) -> NatsAddress:
         """Check the server's INFO and return its endpoint."""
         info = await self._read_info()
         if problem := preflight.find_info_problem(info, secure=self._external.secure):
             raise BrokerUnavailableError(f"the nats-server at {self._external.address} {problem}")
-        return ServerEndpoint(self._external.address, self._tls, str(info["server_name"]), preflight.CONFIG_HINT)
+        return NatsAddress(self._external.address, self._tls, str(info["server_name"]), preflight.CONFIG_HINT)
 
     async def attach(self, conns: SystemConnections) -> None:
         """Disconnect all members, then verify the configuration and watch it for changes."""

@@ -20,7 +20,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus import _nats_compat as nats_compat
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
-from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.system_connections import connect_ingest
 
@@ -40,7 +40,7 @@ class _Assignment:
 class IngestConnections:
     """Opens connections to `server` as users log in, and closes them when their last user is released."""
 
-    def __init__(self, server: ServerEndpoint, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
+    def __init__(self, server: NatsAddress, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
         self._address = server.address
         self._tls = server.tls
         self._keys = keys

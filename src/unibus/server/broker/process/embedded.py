@@ -12,7 +12,7 @@ from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import write_new
 from unibus._util.tasks import cancel_tasks
 from unibus.server.broker.process import binary, config
-from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.route_log import RouteLog
@@ -24,8 +24,8 @@ from unibus.server.broker.stream.disk import describe_space_problem, measure_lim
 from unibus.server.broker.system_connections import SystemConnections
 
 
-class EmbeddedServer:
-    """Implements `ServerBackend` with a child process."""
+class EmbeddedNats:
+    """Implements `NatsBackend` with a child process."""
 
     kind = "embedded"
     lease: int | None = None  # not needed: the process is killed if a revocation fails
@@ -89,11 +89,11 @@ class EmbeddedServer:
         """Return the digest that nats-server computes for the generated configuration."""
         return await self._digest_task if self._digest_task is not None else None
 
-    async def wait_ready(self) -> ServerEndpoint:
+    async def wait_ready(self) -> NatsAddress:
         """Return the server's endpoint. `start` has already waited for it."""
         options = self._options
         tls = options.tls.context() if options.tls else None
-        return ServerEndpoint(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
+        return NatsAddress(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
 
     async def attach(self, conns: SystemConnections) -> None:
         """Start monitoring for write errors. The configuration is our own and needs no check."""

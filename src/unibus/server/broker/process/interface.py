@@ -9,7 +9,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 @dataclass(frozen=True, slots=True)
-class ServerEndpoint:
+class NatsAddress:
     """How the daemon connects to a server. `hint` is appended to the error if the login fails."""
 
     address: str
@@ -18,7 +18,7 @@ class ServerEndpoint:
     hint: str = ""
 
 
-class ServerBackend(Protocol):
+class NatsBackend(Protocol):
     """A nats-server across all sessions. Each session runs from `start` to `stop`.
 
     Attributes:
@@ -52,7 +52,7 @@ class ServerBackend(Protocol):
     async def config_digest(self) -> str | None:
         """Return the digest of the configuration that the daemon wrote, or None if it wrote none."""
 
-    async def wait_ready(self) -> ServerEndpoint:
+    async def wait_ready(self) -> NatsAddress:
         """Wait until the server listens, and return its endpoint.
 
         Raises:

@@ -54,7 +54,7 @@ class _Varz(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class ServerClusterStatus:
+class NatsClusterStatus:
     """The server's view of its cluster.
 
     Attributes:
@@ -73,7 +73,7 @@ class ServerClusterStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class ServerStatus:
+class NatsStatus:
     """The effective settings and resource use of a running server.
 
     Attributes:
@@ -101,14 +101,14 @@ class ServerStatus:
     digest: str
     loaded_at: str
     remotes: int
-    routes: ServerClusterStatus | None
+    routes: NatsClusterStatus | None
 
 
-async def fetch_status(conns: SystemConnections, node: str, server_id: str = "PING") -> ServerStatus:
+async def fetch_status(conns: SystemConnections, node: str, server_id: str = "PING") -> NatsStatus:
     """Fetch the status of the server called `node`. Without its id, the request is sent to all servers."""
     varz = await conns.query(_Varz, f"{server_id}.VARZ", {"server_name": node, "exact_match": True})
     settings = varz.jetstream.config
-    return ServerStatus(
+    return NatsStatus(
         server_id=varz.server_id,
         version=varz.version,
         memory=varz.mem,
@@ -139,8 +139,8 @@ async def fetch_leader(conns: SystemConnections, node: str) -> str:
     return routes.leader
 
 
-def _cluster_status(cluster: _Cluster, meta: _Meta) -> ServerClusterStatus:
-    return ServerClusterStatus(
+def _cluster_status(cluster: _Cluster, meta: _Meta) -> NatsClusterStatus:
+    return NatsClusterStatus(
         cluster=cluster.name,
         tls=cluster.tls_required and cluster.tls_verify,
         tls_not_after=_timestamp(cluster.tls_cert_not_after),

@@ -34,8 +34,8 @@ STOP_TIMEOUT = 60.0
 """Long enough to flush imported messages to disk."""
 
 
-class TemporaryServer:
-    """A running temporary server. It is also a `StorageServer`."""
+class TemporaryNats:
+    """A running temporary server. It is also a `StorageNats`."""
 
     durable = False
     records_damaged = False  # nothing scrubs it
@@ -66,7 +66,7 @@ class TemporaryServer:
 
 
 @asynccontextmanager
-async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterator[TemporaryServer]:
+async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterator[TemporaryNats]:
     """Run a server on `options.store_dir`, without syncing to disk. `run_dir` is created for its configuration.
 
     Raises:
@@ -95,7 +95,7 @@ async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterat
                 "check this machine's load and disk, and try again"
             ) from error
         stack.push_async_callback(conns.close)
-        yield TemporaryServer(conns, address, keys)
+        yield TemporaryNats(conns, address, keys)
 
 
 async def restore_stream(options: BrokerOptions, path: Path, state: StreamState) -> StreamState:

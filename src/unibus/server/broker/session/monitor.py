@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.process.status import ServerStatus, fetch_status
+from unibus.server.broker.process.status import NatsStatus, fetch_status
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0
@@ -19,7 +19,7 @@ _RELOAD_POLL_INTERVAL = 0.05
 
 
 @dataclass
-class ServerMonitor:
+class NatsMonitor:
     """The latest known state of the server called `name`.
 
     Attributes:
@@ -30,7 +30,7 @@ class ServerMonitor:
     context: SessionContext
     conns: SystemConnections
     name: str
-    status: ServerStatus
+    status: NatsStatus
     expected_digest: str | None
     cluster: ClusterMonitor | None
     poll_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -57,7 +57,7 @@ class ServerMonitor:
         """Return the server's memory use; 0 for an external server, whose memory other applications share."""
         return self.status.memory if self.context.options.external is None else 0
 
-    async def refresh(self) -> ServerStatus:
+    async def refresh(self) -> NatsStatus:
         """Fetch the status again."""
         self.status = await fetch_status(self.conns, self.name, self.status.server_id)
         return self.status
@@ -67,7 +67,7 @@ class ServerMonitor:
         if self.cluster is not None:
             await self.cluster.wait_active(timeout)
 
-    async def wait_reloaded(self, before: ServerStatus) -> None:
+    async def wait_reloaded(self, before: NatsStatus) -> None:
         """Wait until the server has reloaded its configuration since `before`."""
         while (await self.refresh()).loaded_at == before.loaded_at:  # noqa: ASYNC110 - there is no reload event
             await asyncio.sleep(_RELOAD_POLL_INTERVAL)

@@ -12,7 +12,7 @@ import nats.errors
 
 from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, resolve_future
-from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.system_connections import SystemConnections
 
 START_TIMEOUT = 120.0
@@ -32,7 +32,7 @@ class SessionScope:
         fatal: Set if a restart would not help.
     """
 
-    def __init__(self, server: ServerBackend) -> None:
+    def __init__(self, server: NatsBackend) -> None:
         self._server = server
         self._cleanup = contextlib.AsyncExitStack()
         self.tasks = BackgroundTasks(self._on_task_error)

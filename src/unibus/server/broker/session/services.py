@@ -21,10 +21,10 @@ from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
 from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.ingest.service import IngestService
-from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
-from unibus.server.broker.session.monitor import ServerMonitor
+from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
@@ -38,7 +38,7 @@ _FINAL_CHECKPOINT_TIMEOUT = 1.0
 
 
 @dataclass
-class ServerSession:
+class NatsSession:
     """The services attached to one run of nats-server. Create it with `open_session`.
 
     `limits` exists only if records are stored in this server, and `quota` only in enforce mode.
@@ -46,9 +46,9 @@ class ServerSession:
 
     context: SessionContext
     scope: SessionScope
-    endpoint: ServerEndpoint
+    endpoint: NatsAddress
     conns: SystemConnections
-    monitor: ServerMonitor
+    monitor: NatsMonitor
     members: MemberConnections
     consumers: ConsumerManager
     ingest: IngestService
@@ -115,7 +115,7 @@ class ServerSession:
             await self.monitor.refresh()
 
 
-async def open_session(context: SessionContext, scope: SessionScope) -> ServerSession:
+async def open_session(context: SessionContext, scope: SessionScope) -> NatsSession:
     """Connect to the server and start every service except logins. `scope` cleans up, also after a failure.
 
     Raises:
@@ -153,7 +153,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     if context.peers is not None:
         scope.on_close(await context.peers.listen(conns))
     scope.tasks.spawn(monitor.run(consumers.on_deleted), "nats-server check")
-    return ServerSession(
+    return NatsSession(
         context=context,
         scope=scope,
         endpoint=endpoint,
@@ -170,7 +170,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     )
 
 
-async def _connect(context: SessionContext, scope: SessionScope, endpoint: ServerEndpoint) -> ServerMonitor:
+async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsAddress) -> NatsMonitor:
     """Open the system connections, check that the server is suitable, and set up the message stream."""
     options, log = context.options, context.log
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
@@ -187,7 +187,7 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Serve
         cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
         scope.tasks.spawn(ensure_unique_name(conns, status.server_id, options.node), "node name check")
-    return ServerMonitor(context, conns, endpoint.name, status, digest, cluster)
+    return NatsMonitor(context, conns, endpoint.name, status, digest, cluster)
 
 
 async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: SystemConnections) -> None:
@@ -199,7 +199,7 @@ async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: S
     scope.tasks.spawn(context.loss_detector.follow(conns), "high-water mark")
 
 
-def _start_limits(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> StreamLimits | None:
+def _start_limits(context: SessionContext, scope: SessionScope, monitor: NatsMonitor) -> StreamLimits | None:
     if not context.options.records:
         return None
     limits = StreamLimits(monitor.conns, monitor.name, monitor.server_ids, context.log)
@@ -208,7 +208,7 @@ def _start_limits(context: SessionContext, scope: SessionScope, monitor: ServerM
 
 
 def _start_enforcement(
-    context: SessionContext, scope: SessionScope, monitor: ServerMonitor, members: MemberConnections
+    context: SessionContext, scope: SessionScope, monitor: NatsMonitor, members: MemberConnections
 ) -> MessageQuota | None:
     """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
     conns, server_id, log = monitor.conns, monitor.status.server_id, context.log

@@ -11,11 +11,11 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import BrokerUnavailableError, StartupError, StorageUnavailableError
 from unibus._util.tasks import backoff_delays, cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.external.server import ExternalServer
-from unibus.server.broker.process.embedded import EmbeddedServer
-from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.external.server import ExternalNats
+from unibus.server.broker.process.embedded import EmbeddedNats
+from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.session.scope import SessionScope
-from unibus.server.broker.session.services import ServerSession, open_session
+from unibus.server.broker.session.services import NatsSession, open_session
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import LossDetector
@@ -29,10 +29,10 @@ MAX_START_FAILURES = 5
 _SESSION_CLOSE_TIMEOUT = 60.0
 
 
-class ServerSupervisor:
+class NatsSupervisor:
     """Owns nats-server and its current session. Call `start` once, and then `stop` once.
 
-    It is the stores' `StorageServer`, so it is created before them. Only its sessions depend on the stored records.
+    It is the stores' `StorageNats`, so it is created before them. Only its sessions depend on the stored records.
 
     Attributes:
         session: The latest session, which may have failed. None while the next one is being opened.
@@ -48,11 +48,11 @@ class ServerSupervisor:
         self._log = log
         external = options.external
         self.keys = external.keys if external else BrokerKeys.generate(secret_bytes)
-        self.server: ServerBackend
+        self.server: NatsBackend
         if external:
-            self.server = ExternalServer(options, external, log, clock=time.time, random=secret_bytes)
+            self.server = ExternalNats(options, external, log, clock=time.time, random=secret_bytes)
         else:
-            self.server = EmbeddedServer(options, self.keys, log)
+            self.server = EmbeddedNats(options, self.keys, log)
         self.loss_detector = LossDetector(
             options.data_dir,
             log,
@@ -60,7 +60,7 @@ class ServerSupervisor:
             superseded=external is not None and options.store_dir.exists(),
         )
         self._task: asyncio.Task[None] | None = None
-        self.session: ServerSession | None = None
+        self.session: NatsSession | None = None
         self.down_reason = "not started"
         self.restarts = 0
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -98,7 +98,7 @@ class ServerSupervisor:
         """Wait until the supervisor gives up, and raise the reason."""
         await asyncio.shield(self.failed)
 
-    def running(self) -> ServerSession:
+    def running(self) -> NatsSession:
         """Return the live session, whose cluster may lack a quorum.
 
         Raises:
@@ -108,7 +108,7 @@ class ServerSupervisor:
             raise BrokerUnavailableError(f"nats-server is unavailable: {self.down_reason or 'it is restarting'}")
         return self.session
 
-    def writable(self) -> ServerSession:
+    def writable(self) -> NatsSession:
         """Return the live session if it can store and delete messages.
 
         Raises:
@@ -139,7 +139,7 @@ class ServerSupervisor:
         """Whether blobs have used their share of the store."""
         return self.session is not None and self.session.limits is not None and self.session.limits.blobs_full
 
-    async def _start_session(self, context: SessionContext) -> ServerSession:
+    async def _start_session(self, context: SessionContext) -> NatsSession:
         self.session = None
         scope = SessionScope(self.server)
         try:

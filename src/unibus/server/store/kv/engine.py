@@ -21,7 +21,7 @@ from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, IndexTotal, LogCounts
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry
-from unibus.server.store.kv.node import KvNode, StorageServer
+from unibus.server.store.kv.node import KvNode, StorageNats
 from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.roster import LatestHeartbeat
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_appends, cluster_request
@@ -60,7 +60,7 @@ class KvStore:
     async def open(
         cls,
         replica: Path,
-        server: StorageServer,
+        server: StorageNats,
         *,
         node: str,
         replicas: int,

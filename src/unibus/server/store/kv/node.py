@@ -45,7 +45,7 @@ _NO_SERVER = "its nats-server is unreachable"
 _DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
 
 
-class StorageServer(Protocol):
+class StorageNats(Protocol):
     """The nats-server through which a node reaches the bucket."""
 
     async def connect(self) -> Client:
@@ -70,7 +70,7 @@ class KvNode:
     def __init__(
         self,
         replica: SqliteReplica,
-        server: StorageServer,
+        server: StorageNats,
         *,
         bucket: str,
         node: str,

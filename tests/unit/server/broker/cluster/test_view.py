@@ -17,10 +17,10 @@ from unibus.server.broker.cluster.view import (
 )
 from unibus.server.broker.consumers.listing import ConsumerSettings, ListedConsumer, select_orphans
 from unibus.server.broker.consumers.registry import SERVER_ID_KEY
-from unibus.server.broker.process.status import ServerClusterStatus
+from unibus.server.broker.process.status import NatsClusterStatus
 from unibus.server.broker.stream.replicas import ReplicationState, replication_state
 
-ROUTES = ServerClusterStatus(cluster="trio", tls=True, tls_not_after=None, size=3, leader="two")
+ROUTES = NatsClusterStatus(cluster="trio", tls=True, tls_not_after=None, size=3, leader="two")
 TWO, THREE = RoutePeer("two", "NTWO", "1ms"), RoutePeer("three", "NTHREE", "1ms")
 HEALTHY = ReplicationState(replicas=3, leader="two", behind=(), lag=0)
 

@@ -176,7 +176,8 @@ class LoopThread:
     def hand_over(self, logger: logging.Logger, record: logging.LogRecord) -> None:
         """Pass a record to the logger's handlers in the log thread."""
         done: queue.SimpleQueue[None] = queue.SimpleQueue()
-        context, is_idle = copy_context(), not self._is_logging and self._records.empty()
+        context = copy_context()
+        is_idle = not self._is_logging and self._records.empty()
 
         def handle() -> None:
             self._is_logging = True

@@ -57,7 +57,10 @@ class RoomHandler(logging.Handler):
         if capacity < 1:
             raise InvalidInputError(f"capacity must be at least 1, got {capacity}")
         super().__init__(level)
-        self._room, self._profile, self._capacity, self._flush_timeout = room, profile, capacity, flush_timeout
+        self._room = room
+        self._profile = profile
+        self._capacity = capacity
+        self._flush_timeout = flush_timeout
         self._pid = os.getpid()
         self._thread: LoopThread | None = None
         self._pending: deque[tuple[int, str | Alert]] = deque()  # numbered, so that gaps can be counted

@@ -529,7 +529,8 @@ class Client(_Wrapper[unibus.Client]):
 def _connector(open_client: Callable[P, AbstractAsyncContextManager[unibus.Client]]) -> Callable[P, Client]:
     def connect(*args: P.args, **kwargs: P.kwargs) -> Client:
         """Connect to a bus and return the client. The arguments and errors are the same as for `unibus.connect`."""
-        connection, thread = open_client(*args, **kwargs), LoopThread()
+        connection = open_client(*args, **kwargs)
+        thread = LoopThread()
         try:
             return Client(thread, thread.run(thread.stack.enter_async_context(connection)))
         except BaseException:

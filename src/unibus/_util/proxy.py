@@ -23,7 +23,8 @@ def proxy_for(url: URL) -> URL | None:
     proxy = try_parse_url(text if "://" in text else f"http://{text}")
     if proxy is not None and proxy.scheme in {"http", "https"}:
         # Basic authentication (RFC 7617) has no colon in the user, and aiohttp encodes it as Latin-1.
-        user, password = proxy.user or "", proxy.password or ""
+        user = proxy.user or ""
+        password = proxy.password or ""
         if ":" in user or max(user + password, default="") > "\xff":
             raise InvalidInputError(
                 f"{url.scheme.upper()}_PROXY has a colon in the user name, or credentials that are not Latin-1"

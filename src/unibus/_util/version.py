@@ -16,7 +16,8 @@ def build_id(subpackage: str = "") -> str:
     from hashlib import sha256
     from pathlib import Path
 
-    root, hasher = Path(__file__).parents[1] / subpackage, sha256()
+    root = Path(__file__).parents[1] / subpackage
+    hasher = sha256()
     files = {path.relative_to(root).as_posix(): path for path in root.rglob("[!.]*") if path.suffix in _CODE_SUFFIXES}
     for name in sorted(files):
         hasher.update(f"{name}\0".encode(errors="replace") + sha256(files[name].read_bytes()).digest())

@@ -37,7 +37,8 @@ class JsonFile(Generic[T]):
         except OSError:
             return self._read()
         if (stamp := (status.st_ino, status.st_mtime_ns, status.st_size)) != self._stamp:
-            self._content, self._stamp = self._read(), stamp
+            self._content = self._read()
+            self._stamp = stamp
         return self._content
 
     def _read(self) -> T:

@@ -75,7 +75,8 @@ async def _cancel_streams(app: web.Application) -> None:
 
 async def wait_for_stop(stop: asyncio.Event | None = None) -> None:
     """Wait for SIGTERM or SIGINT, or until `stop` is set."""
-    loop, stop = asyncio.get_running_loop(), stop or asyncio.Event()
+    loop = asyncio.get_running_loop()
+    stop = stop or asyncio.Event()
     signals = () if sys.platform == "win32" else (signal.SIGTERM, signal.SIGINT)  # there, Ctrl-C cancels the task
     for number in signals:
         loop.add_signal_handler(number, stop.set)

@@ -238,7 +238,8 @@ async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]
     import asyncio
     import fcntl
 
-    loop, task = asyncio.get_running_loop(), asyncio.ensure_future(operation())
+    loop = asyncio.get_running_loop()
+    task = asyncio.ensure_future(operation())
     closed = False
 
     def on_closed() -> None:

@@ -30,7 +30,8 @@ SECRET = "the vault code is 4711"  # noqa: S105 - sample text that must not appe
 class StepFailedError(UnibusError):
     """A demo step did not have the expected result."""
 
-    code, title = "demo-failed", "the demo failed"
+    code = "demo-failed"
+    title = "the demo failed"
 
 
 class StepReporter:
@@ -125,7 +126,8 @@ async def _run_scenario(reporter: StepReporter, url: str, home: Path) -> None:
         reporter.step("alice creates the room ops and adds both", ok=set(room.members) == {"alice", "bob", "carol"})
         bob_client = await stack.enter_async_context(connect(url, bob, bus=bus_id))
         carol_client = await stack.enter_async_context(connect(url, carol, bus=bus_id))
-        bob_room, carol_room = await bob_client.room("ops"), await carol_client.room("ops")
+        bob_room = await bob_client.room("ops")
+        carol_room = await carol_client.room("ops")
         await _exchange_messages(reporter, home, room, bob_room, carol_room)
         await _remove_member(reporter, room, bob_room, carol_room)
 

@@ -192,7 +192,8 @@ def _accept_global_options(command: click.Command) -> None:
 
 def _set_global_option(context: click.Context, option: click.Parameter, value: object) -> None:
     if value is not None and value is not False:
-        root, name = context.find_root(), str(option.name).removeprefix("global_")
+        root = context.find_root()
+        name = str(option.name).removeprefix("global_")
         root.params[name] = value
         root.set_parameter_source(name, ParameterSource.COMMANDLINE)
 

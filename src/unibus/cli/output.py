@@ -117,7 +117,8 @@ def print_qr(text: str) -> None:
     """Print a QR code to standard output."""
     import segno
 
-    code, buffer = segno.make_qr(text, error="m"), io.StringIO()
+    code = segno.make_qr(text, error="m")
+    buffer = io.StringIO()
     code.terminal(buffer, compact=True)
     try:
         buffer.getvalue().encode(sys.stdout.encoding)

@@ -28,7 +28,8 @@ def count_remaining(deletions: Deletions, message: Message) -> int:
 
 def build_deletion(deletions: Deletions, message: Message, *, whole_frame: bool) -> RoomDelete | None:
     """Return the record that deletes a message, and its frame if no other remains. None means that it is done."""
-    frame, remaining = frame_of(message), count_remaining(deletions, message)
+    frame = frame_of(message)
+    remaining = count_remaining(deletions, message)
     if not remaining or (deletions.hides(message.sender_id, message.id) and not whole_frame):
         return None
     return RoomDelete(

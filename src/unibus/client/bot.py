@@ -140,7 +140,8 @@ class Bot:
             raise InvalidInputError(f"concurrency must be at least 1, got {concurrency}")
         self._queue = None if queue is None else check_queue_name(queue)
         self._queue_workers = [workers] if isinstance(workers, str) else workers
-        self._concurrency, self._attempts = concurrency, attempts
+        self._concurrency = concurrency
+        self._attempts = attempts
         self._name = name
         self._allow = AllowList(allow)
         self._accept_direct = accept_direct
@@ -258,7 +259,9 @@ class Bot:
             raise InvalidInputError("this bot is already running")
         if self._concurrency > 1 and self._queue is None and self._request_handler is None:
             raise InvalidInputError("without a queue, concurrency applies only to requests: pass queue= too")
-        settings, started, has_connected = resolve_profile(profile), datetime.now(UTC), False
+        settings = resolve_profile(profile)
+        started = datetime.now(UTC)
+        has_connected = False
 
         async def connect_and_serve() -> None:
             nonlocal has_connected
@@ -308,7 +311,8 @@ class Bot:
             invited.clear()
             previous, seen = set(seen), await retry_outages(self.client.invitations)
             for invitation in (item for item in seen if item not in previous):
-                inviter, is_direct = invitation.inviter, invitation.name == f"@{invitation.inviter}"
+                inviter = invitation.inviter
+                is_direct = invitation.name == f"@{invitation.inviter}"
                 if not (is_direct and self._accept_direct and self._allow.permits(inviter, None)):
                     advice = f"run unibus room accept {invitation.room_id} as the bot's user"
                     advice += ", or see accept_direct and allow" if is_direct else ""
@@ -493,7 +497,8 @@ class Bot:
         return matches[0] if len(matches) == 1 else commands.get(word)
 
     async def _send_help(self, message: Message, _text: str) -> None:
-        room, lines = await self.client.room(message.room_id), []
+        room = await self.client.room(message.room_id)
+        lines = []
         for word, (handler, allow) in sorted(self._commands.items()):
             if self._explain_refusal(room, message, allow) is None:
                 summary = " ".join((inspect.getdoc(handler) or "").partition("\n\n")[0].split())
@@ -601,7 +606,8 @@ class _Workers:
             done.set_result(None)
 
     async def _supervise(self, work: _RoomTask, room: Room) -> None:
-        key, delays = (work, room), backoff_delays(0.5, 10.0)
+        key = (work, room)
+        delays = backoff_delays(0.5, 10.0)
         while key in self._wanted and not self.stop.is_set():
             self._wanted.remove(key)
             recovery = asyncio.get_running_loop().call_later(RECOVERY_SECONDS, self._failing.discard, key)

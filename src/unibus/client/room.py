@@ -335,7 +335,8 @@ class Room:
         """
         if limit is not None and limit < 1:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
-        start, state_path = parse_start(since), self._context.flusher.trust_store.path
+        start = parse_start(since)
+        state_path = self._context.flusher.trust_store.path
         cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
         async with cursor or nullcontext():
             if cursor is not None:

@@ -136,13 +136,15 @@ class BlobDecryptor:
         Raises:
             BlobInvalidError: The data fails authentication.
         """
-        view, size = self._consume_commitment(memoryview(data)), 0
+        view = self._consume_commitment(memoryview(data))
+        size = 0
         while view:
             # Decrypt complete chunks without copying; buffer partial ones.
             if not self._buffered and len(view) > SEALED_CHUNK_BYTES:
                 chunk, view = view[:SEALED_CHUNK_BYTES], view[SEALED_CHUNK_BYTES:]
             elif self._buffered == SEALED_CHUNK_BYTES:
-                chunk, self._buffered = memoryview(self._buffer), 0
+                chunk = memoryview(self._buffer)
+                self._buffered = 0
             else:
                 piece = view[: SEALED_CHUNK_BYTES - self._buffered]
                 self._buffer[self._buffered : self._buffered + len(piece)] = piece

@@ -64,7 +64,8 @@ def load_certified_key(chain: bytes, key: bytes, now: float) -> CertifiedKey:
         raise InvalidInputError("the key is not a PEM private key") from error
     if _key_bytes(private_key.public_key()) != _key_bytes(_public_key(leaf)):
         raise InvalidInputError("the certificate and the key do not match")
-    expires, not_before = leaf.not_valid_after_utc, leaf.not_valid_before_utc
+    expires = leaf.not_valid_after_utc
+    not_before = leaf.not_valid_before_utc
     if expires.timestamp() <= now:
         raise InvalidInputError(f"the certificate has expired ({expires:%Y-%m-%d %H:%M} UTC): renew it")
     if not_before.timestamp() > now:
@@ -124,7 +125,8 @@ def check_route_certificate(chain: bytes, authorities: bytes) -> None:
         usages = _ROUTE_USAGES
     if not usages >= _ROUTE_USAGES:
         raise InvalidInputError("a route certificate needs the extended key usages serverAuth and clientAuth")
-    roots, current = _load_certificates(authorities), leaf
+    roots = _load_certificates(authorities)
+    current = leaf
     for _ in range(len(intermediates) + 1):
         if any(_is_signed_by(current, _public_key(root)) for root in roots):
             return
@@ -146,7 +148,8 @@ def share_trust(authorities: bytes, others: bytes) -> bool:
 
 def _is_signed_by(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bool:
     """Return whether `key` signed `certificate`, regardless of the issuer name."""
-    signature, signed = certificate.signature, certificate.tbs_certificate_bytes
+    signature = certificate.signature
+    signed = certificate.tbs_certificate_bytes
     with contextlib.suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
         algorithm = certificate.signature_algorithm_parameters
         match key:

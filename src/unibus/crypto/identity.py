@@ -19,7 +19,8 @@ from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.sealing import SealingKey
 from unibus.errors import InvalidInputError
 
-_CARD_KEY_INFO, _DEVICE_KEY_INFO = b"unibus sealing key v1", b"unibus device key v1"
+_CARD_KEY_INFO = b"unibus sealing key v1"
+_DEVICE_KEY_INFO = b"unibus device key v1"
 CARD_TYP = "unibus-card+jws"
 SEED_FAMILY = "unibus-identity-v"
 SEED_PREFIX = f"{SEED_FAMILY}1."

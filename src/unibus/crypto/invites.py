@@ -119,7 +119,8 @@ def read_token(text: str) -> DecodedToken:
         ca = tuple(unb64u(part) for part in parts[3:])
     except (InvalidInputError, UnicodeDecodeError) as error:
         raise InvalidInputError(_DAMAGED) from error
-    is_link, handle = parts[0] == LINK_PREFIX, secret[96:].decode(errors="replace")
+    is_link = parts[0] == LINK_PREFIX
+    handle = secret[96:].decode(errors="replace")
     if not (re.fullmatch(r"[a-z0-9._-]{1,32}", handle) if is_link else len(secret) == 64):
         raise InvalidInputError(_DAMAGED)
     user = nkeys.encode_public("U", secret[64:96]) if is_link else None

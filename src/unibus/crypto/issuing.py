@@ -78,7 +78,9 @@ def issue_leaf(
     random: RandomBytes,
 ) -> PemPair:
     """Issue a node certificate that is valid for `NODE_VALIDITY`, or until the CA expires if that is sooner."""
-    signer, issuer, private_key = _load_private_key(ca.key), load(ca.certificate), _load_ec_key(key)
+    signer = _load_private_key(ca.key)
+    issuer = load(ca.certificate)
+    private_key = _load_ec_key(key)
     remaining = issuer.not_valid_after_utc - datetime.fromtimestamp(now, UTC)
     if remaining <= timedelta(0):
         raise InvalidInputError("the CA has expired: create a new one")

@@ -20,7 +20,11 @@ from nacl.exceptions import BadSignatureError
 from unibus.errors import InvalidInputError
 
 # Prefix bytes: their upper five bits are the first letter of the text.
-USER, ACCOUNT, SERVER, CURVE, SEED = 20 << 3, 0, 13 << 3, 23 << 3, 18 << 3
+USER = 20 << 3
+ACCOUNT = 0
+SERVER = 13 << 3
+CURVE = 23 << 3
+SEED = 18 << 3
 # nats-server sends 11 random bytes in base64url.
 _NONCE = re.compile(rb"[A-Za-z0-9_-]{1,64}")
 _PREFIXES = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}

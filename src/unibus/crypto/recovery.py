@@ -18,8 +18,10 @@ from unibus.crypto.encoding import transcript
 from unibus.crypto.identity import IdentityKeys
 from unibus.errors import InvalidInputError
 
-_SECRET_BYTES, _CHECK_BYTES = 20, 5
-_LENGTH, _GROUP_LENGTH = 40, 5
+_SECRET_BYTES = 20
+_CHECK_BYTES = 5
+_LENGTH = 40
+_GROUP_LENGTH = 5
 _LOOKALIKES = str.maketrans("018", "OIB")  # base32 has none of these digits
 
 

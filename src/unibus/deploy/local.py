@@ -47,7 +47,8 @@ def data_dir(base: Path, node: LocalNode) -> Path:
 
 def environment(base: Path, nodes: Sequence[LocalNode], node: LocalNode) -> Mapping[str, str]:
     """Return the daemon's environment variables for `node`. Secrets are referenced by path only."""
-    route, server = layout.pair_paths(node.name, "route"), layout.pair_paths(node.name, "server")
+    route = layout.pair_paths(node.name, "route")
+    server = layout.pair_paths(node.name, "server")
     values = {
         "NODE_NAME": node.name,
         "CLUSTER_NAME": CLUSTER_NAME,

@@ -34,7 +34,8 @@ except StartupError as error:
 def install(path: Path, bundle_id: str) -> None:
     """Install the upload in `path`/incoming. Reloads the certificates, but never starts or stops the service."""
     incoming = path / "incoming"
-    files, rekey = incoming / "files", incoming / "rekey"
+    files = incoming / "files"
+    rekey = incoming / "rekey"
     release.run_step("creating the user unibus", ["sh", "-c", _ADD_USER])
     new = bundle.build_release(incoming / "bundle", bundle_id, path)
     as_service = ["setpriv", "--reuid=unibus", "--regid=unibus", "--clear-groups"]
@@ -105,7 +106,8 @@ def switch_back(path: Path) -> str:
 
 def _switch(path: Path) -> bool:
     """Apply the deployed release and the pending settings. Return False if the node has already started with them."""
-    deployed, pending = path / (path / "deployed").readlink(), path / "pending"
+    deployed = path / (path / "deployed").readlink()
+    pending = path / "pending"
     if release.find(path) == deployed and not pending.exists():
         return False
     pending.mkdir(exist_ok=True)  # until the node has started
@@ -129,7 +131,8 @@ def _differs(source: Path, target: Path) -> bool:
 
 def _copy(source: Path, target: Path, *, secret: bool = False) -> None:
     """Replace `target` atomically, with its owner and permissions already set."""
-    partial, content = target.with_name(f".new-{target.name}"), source.read_bytes()
+    partial = target.with_name(f".new-{target.name}")
+    content = source.read_bytes()
     target.parent.mkdir(exist_ok=True)
     partial.unlink(missing_ok=True)
     write_new(partial, content, mode=0o600 if secret else 0o644)
@@ -151,7 +154,8 @@ def _systemctl(*arguments: str) -> None:
 if __name__ == "__main__":
     os.umask(0o022)
     os.chdir("/")
-    _verb, _path = sys.argv[1], Path(sys.argv[2])
+    _verb = sys.argv[1]
+    _path = Path(sys.argv[2])
     try:
         with release.lock(_path):
             if _verb == "install":

@@ -44,10 +44,12 @@ def runtime_pins(lock: str, dependencies: list[str]) -> list[Pin]:
     roots = {_normalize_name(match[0]) for text in dependencies if (match := _NAME.match(text))}
     if missing := sorted(roots - set(pins)):
         raise InvalidInputError(f"requirements.lock has no {', '.join(missing)}: run make lock")
-    selected, changed = set(roots), True
+    selected = set(roots)
+    changed = True
     while changed:
         additions = {name for name, pin in pins.items() if selected.intersection(pin.required_by)} - selected
-        selected, changed = selected | additions, bool(additions)
+        selected = selected | additions
+        changed = bool(additions)
     return [pins[name] for name in sorted(selected)]
 
 

@@ -31,12 +31,15 @@ from unibus._util.files import replace, sync
 from unibus.deploy.pins import Pin, runtime_pins
 from unibus.errors import ConstraintError, InvalidInputError, UnibusError
 
-CURRENT, PREVIOUS, FALLBACK = "current", "previous", "fallback"
+CURRENT = "current"
+PREVIOUS = "previous"
+FALLBACK = "fallback"
 _PACKAGE = Path(__file__).resolve().parents[1]
 _CARRIED = "unibus/_source/"
 SOURCE = _PACKAGE / "_source" if (_PACKAGE / "_source").is_dir() else _PACKAGE.parents[1]
 """The checkout, or the installed copy of those of its files that pyproject.toml puts in the wheel."""
-_COMPLETE, _DATA_FORMATS = "complete", "data-formats.json"
+_COMPLETE = "complete"
+_DATA_FORMATS = "data-formats.json"
 # A checkout may have other files among these, such as keys, an editor's copies and hidden caches.
 _PACKAGED = re.compile(
     r"unibus(/(?!__pycache__/)[^./][^/]*)*(\.(py|typed|js|json|css|html|md|sh|png|svg|woff2)|/LICENSE)"
@@ -247,7 +250,8 @@ def read_data_formats(data_dir: Path) -> dict[str, int]:
 
 def prune(root: Path) -> None:
     """Delete the releases that no link in `root` points to, and from which no process has loaded a module."""
-    kept, releases = {find(root, path.name) for path in root.iterdir()}, set(root.glob("releases/*"))
+    kept = {find(root, path.name) for path in root.iterdir()}
+    releases = set(root.glob("releases/*"))
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # it has exited, or belongs to another user
             loaded = (process / "maps").read_bytes()

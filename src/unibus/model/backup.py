@@ -30,7 +30,8 @@ FORMAT_VERSION: Final = 3
 TAR_BLOCK_BYTES = 512
 """Tar members are padded to a multiple of this size (POSIX.1-1988, ustar)."""
 TAR_TRAILER = bytes(2 * TAR_BLOCK_BYTES)
-MANIFEST, SIGNATURE = "manifest.jsonl", "signature.jws"
+MANIFEST = "manifest.jsonl"
+SIGNATURE = "signature.jws"
 MAX_LINE_BYTES = 16_384
 MAX_SIGNATURE_BYTES = 4096
 TYP = "unibus-backup+jws"
@@ -160,7 +161,8 @@ def read_line(text: bytes) -> ManifestLine:
 def member_header(name: str, size: int) -> bytes:
     """Build the canonical tar header for a member."""
     info = tarfile.TarInfo(name)
-    info.size, info.mode = size, 0o600
+    info.size = size
+    info.mode = 0o600
     return info.tobuf(tarfile.GNU_FORMAT, "ascii")
 
 

@@ -30,11 +30,13 @@ class Numbering:
         """
         if not isinstance(value, list):
             raise ValueError("discontinuities must be a list")  # noqa: TRY004 - invalid data, not a programming error
-        previous, offset = -1, 0
+        previous = -1
+        offset = 0
         for discontinuity in value:
             match discontinuity:
                 case [int(sequence), int(number)] if previous < sequence and sequence + offset < number <= MAX_NUMBER:
-                    previous, offset = sequence, number - sequence
+                    previous = sequence
+                    offset = number - sequence
                 case _:
                     raise ValueError("discontinuities must be ascending [sequence, number] pairs")
         return cls(tuple((sequence, number) for sequence, number in value))

@@ -46,7 +46,8 @@ class AccessControl:
     """Checks tokens and ping URLs, each of which may make `rate` requests per second."""
 
     def __init__(self, tokens: TokenStore, rate: float, bus: Bus) -> None:
-        self._tokens, self._bus = tokens, bus
+        self._tokens = tokens
+        self._bus = bus
         self._requests = TokenBuckets(rate, max(1, rate * BURST_SECONDS), _MAX_BUCKETS)
         self._reads = TokenBuckets(READ_RATE if rate else 0, READ_BURST, _MAX_BUCKETS)
         self._failures = TokenBuckets(FAILURE_RATE, FAILURE_BURST, _MAX_BUCKETS)

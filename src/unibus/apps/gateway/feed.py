@@ -39,7 +39,8 @@ class Feed:
 
     async def _follow(self, on_rejected: OnRejected) -> AsyncGenerator[Message, None]:
         """Live readers can overtake each other, so they only report how far the next ordered pass may read."""
-        starts, changed = self.starts, asyncio.Event()
+        starts = self.starts
+        changed = asyncio.Event()
         latest: dict[str, Position] = {}  # by room id
         rewinds: list[Position] = []
 

@@ -121,7 +121,8 @@ class HealthMonitor:
         return {"room-lost": "; ".join(self._lost_rooms.values())} if self._lost_rooms else {}
 
     async def _find_lost_rooms(self) -> dict[str, str]:
-        tokens, client = self._tokens.list(), await self._bus.client()
+        tokens = self._tokens.list()
+        client = await self._bus.client()
         names = {room_id: name for token in tokens for name, room_id in (*token.read.items(), *token.write.items())}
         written = {room_id for token in tokens for room_id in token.write.values()}
         await self._bus.call(client.users())

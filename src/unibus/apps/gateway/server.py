@@ -81,7 +81,8 @@ async def run_gateway(
     on_ready: Callable[[str], None],
 ) -> None:
     """Serve until SIGTERM or SIGINT, and call `load_tls` again on SIGHUP. `on_ready` is called with the URL."""
-    loop, tls = asyncio.get_running_loop(), load_tls()
+    loop = asyncio.get_running_loop()
+    tls = load_tls()
 
     def reload_certificate() -> None:
         try:

@@ -173,10 +173,12 @@ def warn(warnings: list[str], rejection: RejectedFrame) -> None:
 
 
 def _preview(message: Message, text: str, length: int) -> StoredMessage:
-    headers, remaining = {}, length
+    headers = {}
+    remaining = length
     for name, value in message.headers.items():
         if (size := len(name) + len(value)) <= remaining:
-            headers[name], remaining = value, remaining - size
+            headers[name] = value
+            remaining = remaining - size
     return StoredMessage(
         handle=message.handle,
         sender=message.sender_id,

@@ -87,7 +87,8 @@ class Tools:
         self, room: str, limit: Annotated[int, Field(ge=1, le=100)] = 20, before: str | None = None
     ) -> MessageList:
         """Read a room's latest messages. For older ones, pass the first message's position as `before`."""
-        session, warnings = await self._session(), list[str]()
+        session = await self._session()
+        warnings = list[str]()
         messages = await session.find(room).history(limit, before or None, on_rejected=partial(results.warn, warnings))
         page = results.message_page(messages, warnings)
         for message in messages[len(messages) - len(page.messages) :]:
@@ -206,10 +207,13 @@ class Tools:
             raise ForbiddenError(f"{handle!r} is not a member of {room!r}: call list_rooms")
         sender = session.client.find_user(handle).id
         try:
-            reply, declined = (await target.request(handle, text, timeout=timeout)).decode(errors="replace"), False
+            reply = (await target.request(handle, text, timeout=timeout)).decode(errors="replace")
+            declined = False
         except RequestDeclinedError as error:
-            reply, declined = error.reason, True
-        content, reply_id = Content(handle=handle, sender=sender, text=reply), secrets.token_hex(4)
+            reply = error.reason
+            declined = True
+        content = Content(handle=handle, sender=sender, text=reply)
+        reply_id = secrets.token_hex(4)
         self._replies[reply_id] = content
         return results.excerpt(Reply, content, 0, f'read_reply(reply_id="{reply_id}")', declined=declined)
 

@@ -73,7 +73,9 @@ class _Desktop:
                 await self._router.send(new_method_call(_SERVICE, "CloseNotification", "u", self._shown.pop(tag)[:1]))
 
     async def _show(self, notice: Notice) -> None:
-        body, urgent, quiet = notice.body, notice.priority == URGENT, notice.priority < DEFAULT_PRIORITY
+        body = notice.body
+        urgent = notice.priority == URGENT
+        quiet = notice.priority < DEFAULT_PRIORITY
         if time.time() - notice.at > LATE:
             body = f"{datetime.fromtimestamp(notice.at).astimezone():%d %b %H:%M}\n{body}"
         if "body-markup" in (await self._call("GetCapabilities"))[0]:

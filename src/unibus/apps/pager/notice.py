@@ -151,7 +151,8 @@ def describe_device(device: Device) -> Notice:
 
 def describe_invitation(item: RoomInvitation) -> Notice:
     """Describe an invitation to a room, or a first direct message."""
-    tag, route = f"invitation {item.inviter}", f"#/{item.room_id}"
+    tag = f"invitation {item.inviter}"
+    route = f"#/{item.room_id}"
     if item.name.startswith("@"):  # its messages cannot be read yet, and may be urgent
         return Notice(item.room_id, f"{item.inviter} wants to message you", "Accept to read it.", tag, route, URGENT)
     return Notice(item.room_id, f"{item.inviter} invites you to {item.name}", "", tag, route)

@@ -111,7 +111,8 @@ async def serve_ui(
     launch = Launch(resume_key or new_secret())
     session = Session(account, server_origin=public.origin if public and public.in_server else None)
     app = _create_app(_guard(launch.token, session), _INDEX, _HEADERS)
-    app[LAUNCH], app[ON_STOP] = launch, on_stop
+    app[LAUNCH] = launch
+    app[ON_STOP] = on_stop
     app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
     tasks = [asyncio.create_task(session.run(), name="ui session")]

@@ -86,7 +86,8 @@ def deploy(
     from unibus.deploy.hosts.deployment import plan
     from unibus.deploy.hosts.runner import ClusterRunner
 
-    cluster, ssh = read_cluster(base), remote.Ssh(ssh_config)
+    cluster = read_cluster(base)
+    ssh = remote.Ssh(ssh_config)
     runner = ClusterRunner(base, cluster, ssh, yes, partial(_print_step, cli), _print_progress)
     _check_names(only, cluster)
     print_warnings(cluster.warnings)

@@ -29,7 +29,8 @@ class LocalNodes:
     """The processes of a local cluster."""
 
     def __init__(self, base: Path, nodes: Sequence[LocalNode]) -> None:
-        self.base, self.nodes = base, tuple(nodes)
+        self.base = base
+        self.nodes = tuple(nodes)
         self._daemons: dict[str, ChildDaemon] = {}
         self.tls = create_tls_context(client_ca_path(base))
 

@@ -47,7 +47,8 @@ def command(cli: CliContext, since: int, follow: bool) -> None:
 
 def format_entry(entry: "AuditEntry", directory: "DirectorySnapshot") -> str:
     """Format an entry as one line, with handles in place of known user keys, and devices as `handle/name`."""
-    timestamp, fields = local_time(entry.at), dict(entry.details)
+    timestamp = local_time(entry.at)
+    fields = dict(entry.details)
     actor = _name(directory, entry.actor, fields.pop("by", None)) if entry.actor != "-" else "-"
     device = fields.pop("device", None)
     target = f" {_name(directory, entry.target or entry.actor, device)}" if entry.target or device else ""

@@ -28,7 +28,8 @@ def command(context: click.Context, cli: CliContext) -> None:
     from unibus.client._http.nodes import parse_urls
     from unibus.client.setup.doctor import diagnose
 
-    nodes, failed = parse_urls(cli.url), False
+    nodes = parse_urls(cli.url)
+    failed = False
     for node in nodes:
         if len(nodes) > 1 and not cli.json:
             print_line(str(node))

@@ -52,7 +52,9 @@ def command(context: click.Context, cli: CliContext, brief: bool) -> None:
 
 def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     """Yield the (label, value) rows of the summary, starting with the status and any problems."""
-    store, broker, cluster = health.store, health.broker, health.cluster
+    store = health.store
+    broker = health.broker
+    cluster = health.cluster
     yield "status", health.status
     for reason in health.reasons:
         yield "", reason

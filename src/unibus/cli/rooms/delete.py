@@ -44,7 +44,8 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
         raise InvalidInputError("nothing was deleted: pass --yes, or run this in a terminal")
 
     async def delete(client: "Client") -> "tuple[list[Message], int]":
-        target, whole = await client.room(room), whole_frame
+        target = await client.room(room)
+        whole = whole_frame
         frames = await _fetch_frames(target, room, wanted, whole_frame=whole)
         chosen = [message for message in frames if whole or message.position in wanted]
         if not cli.json:
@@ -52,7 +53,8 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
         if not yes:
             with exit_on_interrupt():  # nothing has changed yet
                 if _confirm(chosen, [message for message in frames if not whole and message.position not in wanted]):
-                    chosen, whole = frames, True
+                    chosen = frames
+                    whole = True
         return chosen, await _delete(target, chosen, whole_frame=whole)
 
     chosen, remaining = cli.run_with_client(delete)

@@ -62,8 +62,11 @@ class _Command(asyncio.SubprocessProtocol):
 
     def __init__(self, message: "Message") -> None:
         self._message = message
-        self._output, self._partial_line, self._last_error = bytearray(), b"", ""
-        self._ended, self._closed = asyncio.Event(), asyncio.Event()
+        self._output = bytearray()
+        self._partial_line = b""
+        self._last_error = ""
+        self._ended = asyncio.Event()
+        self._closed = asyncio.Event()
         self._reader: asyncio.Task[None] | None = None
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:

@@ -113,7 +113,8 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
 
     Jobs are counted for the queues that you, or the users in --worker, have worked on.
     """
-    values, rows = list[object](), list[tuple[str, ...]]()
+    values = list[object]()
+    rows = list[tuple[str, ...]]()
 
     async def count_jobs(client: "Client") -> None:
         target = await client.room(room)
@@ -146,7 +147,8 @@ def show(cli: CliContext, room: str, queue: str, workers: tuple[str, ...]) -> No
 
     Shows the first 20 jobs of each kind, or all jobs with --json.
     """
-    counts, rows = Counter[str](), []
+    counts = Counter[str]()
+    rows = []
 
     async def list_jobs(target: "Room") -> None:
         async for job in target.queue(queue, workers=workers).jobs():
@@ -266,7 +268,8 @@ def _describe(job: "Job") -> dict[str, object]:
 
 
 def _format_row(job: "Job") -> tuple[str, ...]:
-    message, text = job.message, job.message.text
+    message = job.message
+    text = job.message.text
     text = text if len(text) <= _TEXT_WIDTH else f"{text[: _TEXT_WIDTH - 3]}..."
     detail = f"on {job.worker}" if job.worker else job.error or ""
     return str(message.position), job.state, str(job.attempts), message.handle, text, detail

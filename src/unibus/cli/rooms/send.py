@@ -335,7 +335,8 @@ async def send_all(
     try:
         while pending or not publisher.done():
             if pending:
-                position, stored_count = await pending[0], stored_count + 1
+                position = await pending[0]
+                stored_count = stored_count + 1
                 pending.popleft()
                 changed.set()
             else:

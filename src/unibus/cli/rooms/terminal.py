@@ -61,7 +61,8 @@ def _use_color() -> bool:
 
 def _wrap(line: str, width: int) -> Iterator[str]:
     """Escape a line, and split it into rows of at most `width` cells, after a space if possible."""
-    line, encoding = sanitize(line.removesuffix("\r").expandtabs(4)), sys.stdout.encoding
+    line = sanitize(line.removesuffix("\r").expandtabs(4))
+    encoding = sys.stdout.encoding
     row = ""
     cells = 0
     for char in line.encode(encoding, "backslashreplace").decode(encoding):  # these escapes take space too

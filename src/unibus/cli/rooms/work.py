@@ -105,7 +105,8 @@ def command(
     """
     if shutil.which(arguments[0]) is None:
         raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
-    stop, start = asyncio.Event(), None if since is None else parse_since(since, datetime.now(UTC))
+    stop = asyncio.Event()
+    start = None if since is None else parse_since(since, datetime.now(UTC))
     if start == "now":  # not whenever the bus becomes reachable
         start = datetime.now(UTC)
     max_seconds = None if max_age is None else parse_duration(max_age)
@@ -141,7 +142,8 @@ def command(
 async def _run_until_signal(
     work: Callable[[], Awaitable[None]], stop: asyncio.Event, is_ready: Callable[[], bool], shutdown_timeout: float
 ) -> None:
-    loop, task = asyncio.get_running_loop(), asyncio.create_task(unibus.retry_outages(work))
+    loop = asyncio.get_running_loop()
+    task = asyncio.create_task(unibus.retry_outages(work))
 
     def interrupt() -> None:
         if not task.cancelling():

@@ -246,7 +246,8 @@ def install_backup(
     async def create_user(client: "Client", code: str | None) -> None:
         taken = {user.handle for user in await client.users()}
         handles = chain([_BACKUP_USER], (f"{_BACKUP_USER}-{number}" for number in count(2)))
-        handle, own = next(handle for handle in handles if handle not in taken), cli.profile
+        handle = next(handle for handle in handles if handle not in taken)
+        own = cli.profile
         token = await client.admin.invite_user("backup", ttl=600, recovery_code=code)
         await unibus.profiles.join_profile(
             token, handle, name=_BACKUP_USER, url=own.url, ca=own.ca, client_cert=own.client_cert

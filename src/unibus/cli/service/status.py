@@ -35,9 +35,11 @@ def list_state_directories(manager: "ServiceManager", service: Service) -> list[
 def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[Service]) -> bool:
     """Print a table of `services`, and return whether all of them work."""
     values: list[dict[str, object]] = []
-    rows, notes = [], []
+    rows = []
+    notes = []
     for service in services:
-        unit, enabled = host.show(service.unit), host.show(service.enabled_unit)
+        unit = host.show(service.unit)
+        enabled = host.show(service.enabled_unit)
         state = {"active": "running", "inactive": "stopped"}.get(enabled.state, "failing")
         problems = manager.find_problems(service)
         if service.kind == "server":

@@ -181,7 +181,8 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
     close_stdout()
     later = with_global_options("unibus room add ROOM HANDLE")
     print_note(f"waiting for the join; if you stop this, the invite stays valid and you can use {later} later")
-    user, succeeded = await client.admin.wait_for_join(token), True
+    user = await client.admin.wait_for_join(token)
+    succeeded = True
     for room in rooms:
         try:
             await room.add(user.id)
@@ -226,7 +227,8 @@ def _is_piped() -> bool:
 @pass_cli
 def invites(cli: CliContext) -> None:
     """List all invites for new users, and their states."""
-    values, rows = [], []
+    values = []
+    rows = []
     for entry in cli.run_with_client(lambda client: client.admin.invites()):
         user = entry.handle if entry.state == "used" else None
         labels = {"used": f"used by {user}", "open": f"until {entry.expires_at:%Y-%m-%d %H:%M} utc"}

@@ -41,7 +41,8 @@ def command(cli: CliContext, token: str, handle: str | None) -> None:
     TOKEN can be - to read it from standard input. Creates an identity if you have none, and saves a profile. Add
     --profile NAME to join with a separate identity, for a bot or a second bus. --url replaces the token's address.
     """
-    invite, cli.is_enrolling = _read_token(token), True
+    invite = _read_token(token)
+    cli.is_enrolling = True
     options = _build_options(cli, invite)
     try:
         result = run(unibus.profiles.join_profile(invite, handle, **options))

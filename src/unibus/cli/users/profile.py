@@ -24,7 +24,8 @@ def command() -> None:
 @pass_cli
 def list_profiles(cli: CliContext) -> None:
     """List profiles and mark the current one."""
-    profiles, current = unibus.profiles.list_profiles(), unibus.profiles.current_profile_name()
+    profiles = unibus.profiles.list_profiles()
+    current = unibus.profiles.current_profile_name()
     cli.print_table(
         ({**_facade.profile_to_json(profile), "current": profile.name == current} for profile in profiles),
         ["", "name", "url", "identity"],

@@ -221,7 +221,8 @@ class Admin:
         if host is not None and (handle is None or role != "member"):
             raise InvalidInputError(f"an invite for the host {host} needs a handle and the role member")
         token = await new_token(self._context, url, self._ca if include_ca else None)
-        key, expires = token.key.public, int(time.time()) + ttl
+        key = token.key.public
+        expires = int(time.time()) + ttl
         fixed_handle = None if handle is None else check_handle(handle)
         await self._append(
             lambda: InviteCreate(invite=key, role=role, expires=expires, handle=fixed_handle), recovery_code
@@ -345,7 +346,8 @@ class Admin:
             ForbiddenError: This identity is not an admin.
             NotFoundError: There is no abandoned room with this id.
         """
-        api, target = self._context.api, URL(f"/v1/rooms/{check_room_id(room_id)}/content")
+        api = self._context.api
+        target = URL(f"/v1/rooms/{check_room_id(room_id)}/content")
         async with contextlib.AsyncExitStack() as stack:
             if recovery_code is not None:
                 await self._context.replica.sync_directory()
@@ -362,7 +364,8 @@ class Admin:
         Returns:
             One result per URL, sorted. A node that fails has an `error`; nothing is raised.
         """
-        api, identity = self._context.api, self._context.identity
+        api = self._context.api
+        identity = self._context.identity
         return await asyncio.gather(
             *(check_node(str(node).rstrip("/"), timeout, api.tls, lambda: identity) for node in sorted(api.nodes))
         )

@@ -62,7 +62,8 @@ async def fetch_backup(
 
 async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: ProgressHandler) -> None:
     hasher = hashlib.sha256()
-    tail, received_bytes = b"", 0
+    tail = b""
+    received_bytes = 0
     async with context.api.stream("GET", url, timeout=STREAM_TIMEOUT) as response:
         size = await read_progress(response, progress)
         async for block in response.content.iter_chunked(READ_SIZE):

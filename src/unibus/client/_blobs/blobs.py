@@ -110,7 +110,9 @@ class RoomBlobs:
     async def get(self, blob: Attachable | str, target: Path | str | BinaryIO, progress: TransferProgress) -> Blob:
         """Implement `Room.get_blob`."""
         _check_target(target)
-        api, metadata, progress = self._context.api, await self.find(blob), _plaintext_progress(progress)
+        api = self._context.api
+        metadata = await self.find(blob)
+        progress = _plaintext_progress(progress)
         if isinstance(target, str | os.PathLike):
             await download_blob(api, self._room.id, metadata, Path(target), progress)
         else:
@@ -127,7 +129,8 @@ class RoomBlobs:
 
     async def list(self, on_rejected: Callable[[RejectedFrame], None]) -> list[Blob]:
         """Implement `Room.blobs`."""
-        blobs, after = [], ""
+        blobs = []
+        after = ""
         while True:
             target = URL(f"/v1/rooms/{self._room.id}/blobs") % ({"after": after} if after else {})
             page = await self._context.api.call(BlobsPage, "GET", target)
@@ -175,7 +178,8 @@ class RoomBlobs:
         return await retry_on_conflict(attempt)
 
     async def _send_completion(self, target: URL, body: bytes) -> None:
-        api, deadline = self._context.api, time.monotonic() + PART_SECONDS
+        api = self._context.api
+        deadline = time.monotonic() + PART_SECONDS
         while time.monotonic() < deadline:
             try:
                 async with api.stream("POST", target, body, JSON_HEADERS, timeout=PART_TIMEOUT):
@@ -191,8 +195,10 @@ class RoomBlobs:
         await api.call(BlobView, "POST", target, body)
 
     async def _verify(self, view: BlobView, received_at: float | None = None) -> Blob:
-        envelope, decryptor = manifest_envelope(view), FrameDecryptor(self._context, self._room.id)
-        epoch, sender = envelope.epoch, await decryptor.find_sender(envelope, received_at)
+        envelope = manifest_envelope(view)
+        decryptor = FrameDecryptor(self._context, self._room.id)
+        epoch = envelope.epoch
+        sender = await decryptor.find_sender(envelope, received_at)
         room = await decryptor.sync_to_epoch(epoch, received_at)
         if epoch not in room.epochs:
             # The epoch is not in the log, so this raises: it tells a forged manifest from a record that is hidden.

@@ -162,7 +162,9 @@ def _rename_exclusive(partial: Path, path: Path) -> None:
 
 async def _receive(api: ControlApi, room: str, blob: Blob, download: BlobDownload, progress: TransferProgress) -> None:
     loop = asyncio.get_running_loop()
-    progressed_at, last_position, backoff = loop.time(), download.position, backoff_delays()
+    progressed_at = loop.time()
+    last_position = download.position
+    backoff = backoff_delays()
     progress(download.position, download.size)
     while download.position < download.size:
         api.check_open()

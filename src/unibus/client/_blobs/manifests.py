@@ -76,7 +76,8 @@ def seal_manifest(
     payload = manifest.model_dump_json(exclude_none=True).encode()
     content = FrameContent(int(now * 1000), room.head, directory.head, (payload,))
     ref = room.epoch_ref(room.epoch.number)
-    session, counter = secrets.token_bytes(16), 0
+    session = secrets.token_bytes(16)
+    counter = 0
     return seal_frame(signing_key, room_key, ref, session, counter, content, manifest_purpose(blob_id)).data
 
 

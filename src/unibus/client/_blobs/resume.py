@@ -51,7 +51,8 @@ class FileUploadJournal(UploadJournal):
                 case {"key": str(key), "name": str(name)}, rest:
                     digests = _DIGEST.findall(rest)
                     if b"".join(digests) == rest:
-                        self.key, self.name = unb64u(key, size=KEY_BYTES), name
+                        self.key = unb64u(key, size=KEY_BYTES)
+                        self.name = name
                         self.parts = [unb64u(digest.decode().strip()) for digest in digests]
                         self._persisted = True
 

@@ -67,7 +67,8 @@ class FileSource:
         self._plaintext = memoryview(bytearray(CHUNK_BYTES))
 
     def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
-        filled, last = 0, chunk_count(self.size) - 1
+        filled = 0
+        last = chunk_count(self.size) - 1
         for chunk in range(number * PART_CHUNKS, min((number + 1) * PART_CHUNKS, last + 1)):
             plaintext = self._plaintext[: self.size - chunk * CHUNK_BYTES]
             if _read_into(self._descriptor, plaintext, chunk * CHUNK_BYTES) != len(plaintext):
@@ -94,7 +95,8 @@ class SpooledSource:
         self.size = size
 
     def read_part(self, number: int, buffer: memoryview, hasher: Hasher) -> int:
-        start, end = part_offset(number), min(part_offset(number + 1), sealed_size(self.size))
+        start = part_offset(number)
+        end = min(part_offset(number + 1), sealed_size(self.size))
         ciphertext = buffer[: end - start]
         if _read_into(self._spool.fileno(), ciphertext, start) != len(ciphertext):
             raise InvalidInputError("the upload's temporary file was truncated; try again")
@@ -120,14 +122,16 @@ def file_source(path: Path, key: bytes) -> Iterator[PartSource]:
 @contextlib.contextmanager
 def spooled_source(stream: BinaryIO, key: bytes) -> Iterator[PartSource]:
     """Encrypt all of `stream` into a temporary file and open that as a part source."""
-    encryptor, buffer = BlobEncryptor(key), memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES))
+    encryptor = BlobEncryptor(key)
+    buffer = memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES))
     with tempfile.TemporaryFile() as spool:
         size = number = 0
         plaintext = _read_chunk(stream)
         while True:
             next_chunk = _read_chunk(stream)
             spool.write(buffer[: encryptor.encrypt_chunk(number, plaintext, buffer, last=not next_chunk)])
-            size, number = size + len(plaintext), number + 1
+            size = size + len(plaintext)
+            number = number + 1
             if not next_chunk:
                 break
             plaintext = next_chunk

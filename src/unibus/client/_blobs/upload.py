@@ -52,7 +52,10 @@ class BlobUploader:
     async def send(self) -> str:
         """Upload all parts and return the blob id. See `Room.put_blob` for the errors."""
         loop = asyncio.get_running_loop()
-        progressed_at, acked_offset, losses, backoff = loop.time(), 0, 0, backoff_delays()
+        progressed_at = loop.time()
+        acked_offset = 0
+        losses = 0
+        backoff = backoff_delays()
         while True:
             offset = await self._start_with_retry(progressed_at + self._stall_timeout)
             if offset < acked_offset:
@@ -62,7 +65,9 @@ class BlobUploader:
                         "the server repeatedly lost acknowledged parts of this upload; run `unibus health`"
                     )
             if offset != acked_offset:
-                progressed_at, acked_offset, backoff = loop.time(), offset, backoff_delays()
+                progressed_at = loop.time()
+                acked_offset = offset
+                backoff = backoff_delays()
             try:
                 async for part_end in self._send_from(offset):
                     progressed_at, acked_offset, backoff = loop.time(), part_end, backoff_delays()
@@ -76,7 +81,8 @@ class BlobUploader:
     def _prepare_retry(self, error: UnibusError) -> bool:
         """Adapt to a failure, and return whether the upload can be resumed."""
         if isinstance(error, TooLargeError) and not self._sliced:
-            self._sliced, self._max_unacked = True, 0
+            self._sliced = True
+            self._max_unacked = 0
             return True
         if isinstance(error, ProxyTimeoutError):  # a node that has restarted may still be hashing the upload
             self._stall_timeout = PART_SECONDS
@@ -115,7 +121,8 @@ class BlobUploader:
         """Upload from `offset` and yield each acknowledged offset. Encrypting, sending and syncing overlap."""
         # Each attempt needs new buffers, because a broken connection may still reference the old ones.
         buffers = [memoryview(bytearray(min(FIRST_PART_SIZE, self._parts.size))) for _ in range(MAX_UNACKED_PARTS + 2)]
-        next_part, in_flight = self._build_part(offset, buffers), deque[asyncio.Task[int]]()
+        next_part = self._build_part(offset, buffers)
+        in_flight = deque[asyncio.Task[int]]()
         try:
             while (part := await asyncio.shield(next_part)) is not None:  # its thread cannot be cancelled
                 body_sent = asyncio.get_running_loop().create_future()
@@ -139,7 +146,8 @@ class BlobUploader:
             async with self._api.stream(
                 "PATCH", target, bytes(data[:SLICE_SIZE]), _BINARY_HEADERS, timeout=PART_TIMEOUT
             ):
-                offset, data = offset + SLICE_SIZE, data[SLICE_SIZE:]
+                offset = offset + SLICE_SIZE
+                data = data[SLICE_SIZE:]
         target = self._path % {"offset": str(offset), "prefix_digest": part.running_hash}
         body = PrehashedBody(data, lambda: resolve_future(body_sent, None))
         async with self._api.stream("PATCH", target, headers=_BINARY_HEADERS, timeout=PART_TIMEOUT, prehashed=body):

@@ -41,7 +41,8 @@ class BotChains:
         Returns:
             The reason to skip the message, or None if the bot may react.
         """
-        depth, answered = message.bot_depth, self._answered.get((message.bot_chain, message.sender_id), ())
+        depth = message.bot_depth
+        answered = self._answered.get((message.bot_chain, message.sender_id), ())
         if message.bot and depth >= self._max_depth:
             return f"cut off a chain of {depth} bot messages; the limit is {self._max_depth}"
         if depth > _RESULT_DEPTH and len(answered) >= self._max_answers and message.id not in answered:
@@ -90,7 +91,8 @@ def handling(message: Message, on_answer: Callable[[Message], None] = lambda _: 
 
 def next_mark(reply_to: object) -> BotMark:
     """Return the mark of a message that a bot sends now, and count it as an answer."""
-    parent, number = reply_to if isinstance(reply_to, Message) else None, 0
+    parent = reply_to if isinstance(reply_to, Message) else None
+    number = 0
     if (cause := _cause.get()) is not None:
         cause.on_answer(cause.message)
         number, cause.answers = cause.answers, cause.answers + 1
@@ -98,7 +100,8 @@ def next_mark(reply_to: object) -> BotMark:
             parent = cause.message
     if parent is None:
         return BotMark(1, None)
-    depth, chain = min(parent.bot_depth + 1, MAX_NUMBER), parent.bot_chain
+    depth = min(parent.bot_depth + 1, MAX_NUMBER)
+    chain = parent.bot_chain
     if number:  # each further task gets its own chain; all bots derive the same ones, so their number stays bounded
         chain = sha256(f"{chain} {depth} {number}".encode()).hexdigest()[:32]
     return BotMark(depth, chain)

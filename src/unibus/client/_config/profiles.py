@@ -213,7 +213,8 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Unpack[Pro
     """
     source = source or os.environ.get("UNIBUS_PROFILE")
     if isinstance(source, Profile):
-        base, settings = source, _without_none(overrides)
+        base = source
+        settings = _without_none(overrides)
     else:
         settings = _with_environment(overrides)
         base = load_profile(source) if source else _implied_profile(settings.get("identity"))

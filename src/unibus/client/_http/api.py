@@ -321,7 +321,8 @@ class ControlApi:
             async with asyncio.timeout(self.timeout) as deadline:
                 while True:
                     self._session.require_open()
-                    node, timeout = nodes.current, None
+                    node = nodes.current
+                    timeout = None
                     if nodes.can_fail_over:
                         timeout = aiohttp.ClientTimeout(
                             sock_connect=CONNECT_TIMEOUT * retries.timeout_factor,

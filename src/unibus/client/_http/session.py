@@ -200,7 +200,8 @@ class SignedSession:
         url = endpoint_url(node, path)
 
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
-            session, request_headers = self.require_open(), dict(headers or {})
+            session = self.require_open()
+            request_headers = dict(headers or {})
             created = int(self._clock())
             if bus is not None:
                 request_headers |= sign(
@@ -297,7 +298,8 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
 
 def describe_response(response: aiohttp.ClientResponse) -> str:
     """Describe a response that does not seem to come from a node, and suggest a fix."""
-    url, status = response.url.with_query(None), response.status
+    url = response.url.with_query(None)
+    status = response.status
     proxy = proxy_for(url)
     route = f" through the proxy {proxy.origin()}" if proxy else ""
     location = printable(response.headers.get("Location"))[:_MAX_LOCATION_LENGTH]

@@ -118,7 +118,8 @@ class RecordSigner:
     ) -> SignedChange:
         """Sign a room's next record."""
         log = room_log(room.id)
-        signing, head = self.identity.signing, directory.head
+        signing = self.identity.signing
+        head = directory.head
         raw = write_record(signing, room.bus, log, room.head, body, at=self.timestamp, directory=head)
         return SignedChange(log, raw, sealed or {}, epoch)
 
@@ -128,7 +129,8 @@ class RecordSigner:
         """Return the id and first record of a new room. The salt is random by default."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet; its operator must run `unibus init HANDLE`")
-        salt, user = salt or b64u(self.random(16)), directory.user_of(self.identity.device)
+        salt = salt or b64u(self.random(16))
+        user = directory.user_of(self.identity.device)
         room = VerifiedRoom(directory.bus, room_id(directory.bus, user, salt, name))
         pair = {entry.user for entry in map(directory.owner_of, direct_handles(name)) if entry}
         epoch, key, sealed = self._next_epoch(room, None, {user, *pair}, directory)
@@ -144,7 +146,8 @@ class RecordSigner:
         if room.history == "since-join" or room.rotation_due(directory) or has_rekeyed:
             epoch, key, sealed = self._next_epoch(room, current_key, {*room.key_recipients(directory), user}, directory)
         else:
-            epoch, key = None, None
+            epoch = None
+            key = None
             sealed = _seal(current_key, room.epoch_ref(room.epoch.number), [user], directory)
         body = RoomAdd(user=user, role=role, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.sign_room_record(room, directory, body, sealed, key)
@@ -165,7 +168,8 @@ class RecordSigner:
         self, room: RoomState, current_key: bytes | None, members: Iterable[str], directory: DirectoryState
     ) -> tuple[Epoch, tuple[int, bytes], dict[str, bytes]]:
         """Return the next epoch's record field, its number and key, and that key sealed to each member."""
-        key, number = self.random(KEY_BYTES), len(room.epochs) + 1
+        key = self.random(KEY_BYTES)
+        number = len(room.epochs) + 1
         ref = room.epoch_ref(number)
         previous_link = link(key, ref, current_key) if current_key is not None and room.history == "shared" else None
         epoch = Epoch(
@@ -220,7 +224,8 @@ class LogWriter:
         """
 
         def body() -> StrictModel | None:
-            directory, seed = self._replica.directory, secrets.token_bytes(SEED_BYTES)
+            directory = self._replica.directory
+            seed = secrets.token_bytes(SEED_BYTES)
             return self._keyring.user_keys.revoke_others(directory, directory.devices if keep is None else keep, seed)
 
         await self.append_directory(body)

@@ -19,7 +19,8 @@ T = TypeVar("T")
 async def retry_on_conflict(attempt: Callable[[], Awaitable[T]], timeout: float = CONFLICT_TIMEOUT) -> T:
     """Call `attempt` until it stops raising `HeadConflictError`, for up to `timeout` seconds."""
     loop = asyncio.get_running_loop()
-    attempts, deadline = 0, loop.time() + timeout
+    attempts = 0
+    deadline = loop.time() + timeout
     while True:
         try:
             return await attempt()

@@ -70,10 +70,13 @@ class LogFollower:
         """Schedule an update of the log that an untrusted announcement names."""
         if not isinstance(announcement, dict):
             return
-        name, record, sealed = announcement.get("log"), announcement.get("record"), announcement.get("sealed")
+        name = announcement.get("log")
+        record = announcement.get("record")
+        sealed = announcement.get("sealed")
         if not isinstance(name, str):
             return
-        state, room_id = self._replica.get_state(name), name.removeprefix(ROOM_PREFIX)
+        state = self._replica.get_state(name)
+        room_id = name.removeprefix(ROOM_PREFIX)
         if state is None or (isinstance(state, VerifiedRoom) and self._replica.user not in state.roles):
             if ROOM_ID.fullmatch(room_id):
                 self._notify_watchers(room_id)

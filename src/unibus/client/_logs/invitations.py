@@ -53,14 +53,17 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
     except UnibusError as error:  # anyone can invite, so one room at a higher level must not break the list
         log.warning("skipping an invitation that may be from a newer unibus (%s): upgrade unibus to see it", error)
         return None
-    creator, adder = directory.devices.get(create.device), directory.devices.get(add.device)
+    creator = directory.devices.get(create.device)
+    adder = directory.devices.get(add.device)
     if creator is None or adder is None or not directory.is_active(adder.user):
         return None
     if add.directory is None or directory.active_user_of(add.device, add.directory.sequence) is None:
         raise LogInvalidError("the server returned an invitation that was signed by a revoked device")
     if isinstance(create.body, RoomCreate) and (added := added_member(add, directory)):
-        room, name = room_id(bus, creator.user, create.body.salt, create.body.name), create.body.name
-        handle, inviter = directory.handle_of(user), directory.handle_of(adder.user)
+        room = room_id(bus, creator.user, create.body.salt, create.body.name)
+        name = create.body.name
+        handle = directory.handle_of(user)
+        inviter = directory.handle_of(adder.user)
         if (
             create.log == add.log == room_log(room)
             and added[0] == user

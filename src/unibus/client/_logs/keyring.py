@@ -64,7 +64,8 @@ class Keyring:
 
     def derive_pair_key(self, key: bytes, epoch: EpochState, user: str) -> bytes:
         """Derive from the key of `epoch` the pairwise key shared with `user`. Raises as `UserKeys.get`."""
-        directory, sequence = self._replica.directory, epoch.directory_sequence
+        directory = self._replica.directory
+        sequence = epoch.directory_sequence
         return derive_pairwise_key(
             key, self.user_keys.get(directory, sequence), directory.user_key(user, sequence).public
         )
@@ -165,7 +166,8 @@ class Keyring:
         for item in (await self._fetch_page(room.id, after, limit)).keys:
             if not after < item.sequence <= room.head.sequence:
                 return  # beyond the verified log; fetched again after the next sync
-            after, epoch = item.sequence, room.epoch_at(item.sequence)
+            after = item.sequence
+            epoch = room.epoch_at(item.sequence)
             try:
                 self._keys[room.id, epoch] = self._unseal(room, epoch, item.sealed)
             except SealedKeyInvalidError as error:
@@ -194,7 +196,8 @@ class Keyring:
 
     def _follow_links(self, room: RoomState, newest: int, oldest: int) -> None:
         for number in range(newest, oldest, -1):
-            key, link = self._keys.get((room.id, number)), room.epochs[number].previous
+            key = self._keys.get((room.id, number))
+            link = room.epochs[number].previous
             if key is None or link is None or (room.id, number - 1) in self._keys:
                 continue
             commitment = room.epochs[number - 1].commitment

@@ -212,7 +212,9 @@ class LogReplica:
         state = await self._sync_with_cache(DIRECTORY, state, checkpoint)
         if (user := state.active_user_of(self.device)) is None:
             raise UnknownUserError
-        self.directory, self.user, self._generations[DIRECTORY] = state, user, checkpoint.generation
+        self.directory = state
+        self.user = user
+        self._generations[DIRECTORY] = checkpoint.generation
 
     async def catch_up(self, room: str, since: float = inf) -> None:
         """Sync the directory and a room, sharing any sync that starts after this call or after `since`."""
@@ -259,7 +261,8 @@ class LogReplica:
             ) from error
         if state.head.sequence == 0:
             raise NotFoundError(f"room {room} does not exist, or you are not a member")
-        self.rooms[room], self._generations[log] = state, checkpoint.generation
+        self.rooms[room] = state
+        self._generations[log] = checkpoint.generation
         if superseded:
             self.on_room_replaced(room)
         if self._cache is not None and self.user not in state.roles:
@@ -305,12 +308,14 @@ class LogReplica:
         """Call this before fetching: afterwards, another process may have stored a head newer than our response."""
         store = self._trust_store
         store.reload()
-        head, level = store.heads.get(log, EMPTY_HEAD), store.levels.get(log, 1)
+        head = store.heads.get(log, EMPTY_HEAD)
+        level = store.levels.get(log, 1)
         return _Checkpoint(head, level, store.get_settled_revocation(log), store.generation)
 
     @contextmanager
     def _track_verification(self, log: str) -> Iterator[None]:
-        started_at, self._synced_at[log] = time.monotonic(), -inf
+        started_at = time.monotonic()
+        self._synced_at[log] = -inf
         try:
             yield
         except VerificationError as error:
@@ -335,7 +340,8 @@ class LogReplica:
         """
         if condition():
             return
-        nodes, first_working = self._api.nodes, None
+        nodes = self._api.nodes
+        first_working = None
         async with self._frame_sync_locks[log]:
             try:
                 for node in nodes:
@@ -360,7 +366,8 @@ class LogReplica:
             if received_at < last_empty:
                 return  # that sync would have found every record known to the sender
             await asyncio.sleep(last_empty + MIN_SYNC_INTERVAL - time.monotonic())
-        started_at, previous_count = time.monotonic(), self._record_count(log)
+        started_at = time.monotonic()
+        previous_count = self._record_count(log)
         await self.sync(log)
         if self._record_count(log) == previous_count:
             self._last_empty_sync[key] = started_at
@@ -395,7 +402,8 @@ class LogReplica:
     async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint) -> None:
         in_use = state.head != EMPTY_HEAD  # other tasks may read the state during this sync
         self._generations.setdefault(log, checkpoint.generation)
-        trusted_head, server_head = checkpoint.head, state.head
+        trusted_head = checkpoint.head
+        server_head = state.head
         min_sequence = max(state.head.sequence, trusted_head.sequence)
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
 

@@ -120,7 +120,8 @@ class UserKeys:
     def _accept(self, key: UserKey, seed: bytes) -> bool:
         """Cache `seed` if it is that of `key`, and return whether it is."""
         if key.public not in self._seeds and (private := SealingKey.from_seed(seed)).public == key.public:
-            self._seeds[key.public], self._keys[key.public] = seed, private
+            self._seeds[key.public] = seed
+            self._keys[key.public] = private
         return self._seeds.get(key.public) == seed
 
     def _user(self, directory: DirectoryState) -> str:

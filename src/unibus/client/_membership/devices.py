@@ -156,7 +156,8 @@ class Devices:
         Raises:
             UnibusError: As for `add`.
         """
-        token, user = await new_token(self._context, url, self._ca if include_ca else None), self._context.user
+        token = await new_token(self._context, url, self._ca if include_ca else None)
+        user = self._context.user
 
         def body() -> InviteCreate:
             check_can_add(self._context.directory, self._context.user, check_device_name(name))
@@ -231,8 +232,10 @@ class Devices:
 
     def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[DeviceEntry]:
         """Return the named devices and those that they added, even revoked ones: a thief may have used those too."""
-        directory, user = self._context.directory, self._context.user
-        named, kept = _find_devices(directory, user, names), _find_devices(directory, user, keep)
+        directory = self._context.directory
+        user = self._context.user
+        named = _find_devices(directory, user, names)
+        kept = _find_devices(directory, user, keep)
         if self._entry in named:
             failure = f"{self._entry.name} is this device, which cannot revoke itself because it would know the new key"
             raise ConstraintError(Advice(failure, Remedy.USE_OTHER_DEVICE))
@@ -263,9 +266,11 @@ class Devices:
             ConstraintError: One of `names` is this device.
             InvalidInputError: A device is in both `names` and `keep`.
         """
-        context, keep = self._context, _as_names(keep)
+        context = self._context
+        keep = _as_names(keep)
         directory = await context.recent_directory()
-        suspects, start = {device.id for device in self._find_suspects(names, keep)}, directory.head.sequence
+        suspects = {device.id for device in self._find_suspects(names, keep)}
+        start = directory.head.sequence
         await context.writer.replace_user_key({item.id for item in directory.active_devices(context.user)} - suspects)
         devices = context.directory.devices_of(context.user)
         revoked = [device for device in devices if device.id in suspects or (device.revoked or 0) > start]
@@ -386,7 +391,8 @@ class Devices:
             ConstraintError: The user is this client's own user. Or the user has no recovery code, and either is an
                 admin or would be left without a device.
         """
-        context, keep = self._context, _as_names(keep)
+        context = self._context
+        keep = _as_names(keep)
         locked: list[DeviceEntry] = []
 
         def body() -> UserLock | None:

@@ -206,7 +206,8 @@ class EventStream:
                 self._wake.set()
 
     def _emit(self, room: VerifiedRoom, record: Record) -> None:
-        handle_of, signer = self._context.directory.handle_of, self._context.directory.user_of(record.device)
+        handle_of = self._context.directory.handle_of
+        signer = self._context.directory.user_of(record.device)
         message_id = record.body.message_id if isinstance(record.body, RoomDelete) else None
         for kind, user in _changes(record, self._context.directory):
             sequences = record.sequence - 1, record.sequence

@@ -107,7 +107,8 @@ class Reviewer:
 
     def with_added_devices(self, records: Iterable[Record]) -> "Reviewer":
         """Also suspect the devices and recovery keys that suspects added in these directory records, and theirs."""
-        suspects, started = set(self.suspects), False
+        suspects = set(self.suspects)
+        started = False
         for record in records:
             if record.device in suspects:
                 started |= self._is_recent(record)
@@ -217,7 +218,8 @@ class Reviewer:
         """
         origins: dict[str, dict[bool, Record]] = {}
         for record in selected:
-            signer, subject = self._signer(record), self._subject(record)
+            signer = self._signer(record)
+            subject = self._subject(record)
             is_suspect = signer in self.suspects or record.type == "user.join"
             if not is_suspect and (self.directory.user_of(signer) == self.user or record.type == "room.leave"):
                 origins.pop(subject, None)  # the user has decided, or a member has left of their own accord
@@ -260,7 +262,8 @@ class Reviewer:
             command = " ".join(["unibus room retention", room.id, *_retention_options(limits)])
             return (command,) if limits != room.retention else ()
         user = self._subject(record)
-        before, invitation = room.role_at(user, record.sequence - 1), room.open_invitations(self.directory).get(user)
+        before = room.role_at(user, record.sequence - 1)
+        invitation = room.open_invitations(self.directory).get(user)
         now = invitation.role if invitation else room.roles.get(user)
         if before == now or not self.directory.is_active(user) or room.is_direct:
             return ()

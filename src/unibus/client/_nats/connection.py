@@ -185,7 +185,8 @@ class BrokerConnection:
 
     async def run_until_closed(self, operation: Coroutine[Any, Any, T]) -> T:
         """Await `operation`, but fail as soon as the connection closes, where nats-py would keep waiting."""
-        task, close_waiter = asyncio.ensure_future(operation), asyncio.ensure_future(self.closed.wait())
+        task = asyncio.ensure_future(operation)
+        close_waiter = asyncio.ensure_future(self.closed.wait())
         try:
             await asyncio.wait({task, close_waiter}, return_when=asyncio.FIRST_COMPLETED)
             if not task.done():

@@ -63,7 +63,8 @@ def nats_addresses(
         TlsDowngradedError: An https node offers NATS only in cleartext.
         VerificationError: The advertised host is invalid.
     """
-    https, direct = node.scheme == "https", host_port(view.nats_host or node.host or "", view.nats_port)
+    https = node.scheme == "https"
+    direct = host_port(view.nats_host or node.host or "", view.nats_port)
     if (parsed := try_parse_url(f"nats://{direct}")) is None or parsed.port != view.nats_port or "@" in direct:
         raise VerificationError(f"the node advertises NATS at {direct!r}; its operator must correct --nats-advertise")
     if tls is None and (https or view.nats_tls):
@@ -74,7 +75,8 @@ def nats_addresses(
     elif allow_plaintext or not https:
         addresses.append(NatsAddress(f"nats://{direct}"))
     if view.nats_relay and (https or not view.nats_tls):
-        url, proxy = endpoint_url(node, URL(RELAY_PATH)).with_scheme("wss" if https else "ws"), proxy_for(node)
+        url = endpoint_url(node, URL(RELAY_PATH)).with_scheme("wss" if https else "ws")
+        proxy = proxy_for(node)
         addresses.append(NatsAddress(str(url), tls if https else None, proxy))
         if (prefer_websocket or proxy is not None) and https == view.nats_tls:
             addresses.reverse()

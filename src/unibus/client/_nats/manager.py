@@ -268,7 +268,8 @@ class ConnectionManager:
 
     async def _reconnect_loop(self) -> None:
         loop = asyncio.get_running_loop()
-        backoff, tls_failures = backoff_delays(), 0
+        backoff = backoff_delays()
+        tls_failures = 0
         while True:
             if self._warning_timer is None:
                 # Readers wait indefinitely, so tell the user why nothing arrives.
@@ -293,7 +294,8 @@ class ConnectionManager:
                 continue
             self._cancel_warning()
             outage_log().record_success("nats")
-            connected_at, tls_failures = loop.time(), 0
+            connected_at = loop.time()
+            tls_failures = 0
             overlapped = await self._activate(connection)
             if self._failure is not None:
                 return  # closed meanwhile; `unibus._util.tasks` explains how the cancellation can be swallowed
@@ -403,7 +405,8 @@ class ConnectionManager:
 
     async def _activate(self, connection: BrokerConnection) -> bool:
         """Switch to `connection`. Return whether the old one was still alive, so that no announcement was lost."""
-        previous, overlapped = self._connection, False
+        previous = self._connection
+        overlapped = False
         try:
             if previous is not None and not previous.closed.is_set():
                 # The flush receives earlier announcements and delivers pending publishes.

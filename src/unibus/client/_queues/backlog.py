@@ -47,7 +47,8 @@ class Backlog:
 
         Refusals after the first `count` passing jobs are left for later, because they would probably not apply yet.
         """
-        claim, refused = list[JobRef](), list[tuple[Message, str]]()
+        claim = list[JobRef]()
+        refused = list[tuple[Message, str]]()
         for ref, message, _ in self._jobs:
             reason = None if ref[0] in self._passed else check(message)
             if len(claim) - len(refused) >= (limit if reason is None else count) or len(refused) >= MAX_REFUSALS:
@@ -61,7 +62,8 @@ class Backlog:
 
     def take_through(self, place: tuple[int, int]) -> dict[str, Message]:
         """Remove the jobs up to a position, and return them by id."""
-        self.through, taken = max(self.through, place), {}
+        self.through = max(self.through, place)
+        taken = {}
         while self._jobs and self._jobs[0][0][1] <= place:
             (job_id, _), taken[job_id], size = self._jobs.popleft()
             self._bytes -= size

@@ -227,7 +227,8 @@ class QueueLog:
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Return once a condition on the directory or the room's log holds."""
-        changed, observers = asyncio.Event(), self.context.replica.observers
+        changed = asyncio.Event()
+        observers = self.context.replica.observers
 
         def on_records(*_: object) -> None:
             changed.set()
@@ -352,9 +353,12 @@ class QueueLog:
 
     async def _find_checkpoint(self) -> Snapshot | None:
         """Search backwards in growing steps. If retention or a revocation has left only claims, start from nothing."""
-        end, count, fallback = None, CHECKPOINT_FRAMES, None
+        end = None
+        count = CHECKPOINT_FRAMES
+        fallback = None
         while end != 0:
-            latest, window = None, RewindRange(end, count, min(count * _FRAME_BYTES, MAX_NUMBER), end)
+            latest = None
+            window = RewindRange(end, count, min(count * _FRAME_BYTES, MAX_NUMBER), end)
             async with aclosing(self.read(window, on_rejected=lambda _: None)) as frames:
                 async for start, messages in frames:
                     end = start.after if start else end

@@ -134,7 +134,8 @@ class Queue:
             InvalidInputError: An argument is invalid, `since` is needed, or this user is not among the listed workers.
             ForbiddenError: This identity is only a reader, or the room is archived.
         """
-        limits, allowed = Limits(concurrency, attempts, backoff, lease), AllowList(allow)
+        limits = Limits(concurrency, attempts, backoff, lease)
+        allowed = AllowList(allow)
         start = parse_start("start" if since is None else since)
         _check_limits(limits, handler_timeout=handler_timeout, max_age=max_age)
         allowed.check_handles(self._context.directory)
@@ -151,7 +152,8 @@ class Queue:
             # Two queues would answer each other's replies forever.
             if message.deleted or (message.reply_to is not None and not include_replies):
                 return ""
-            room, directory = self._room_log.state, self._context.directory
+            room = self._room_log.state
+            directory = self._context.directory
             reason = explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
             ) or explain_command_age(message.sent_at, datetime.now(UTC), max_age, "the maximum age")
@@ -280,7 +282,8 @@ class Queue:
             ForbiddenError: This identity is not a job's sender, a worker or an owner of the room. A sender cannot
                 retry a job that was rejected without an attempt.
         """
-        state, only_from = await self._load(), self._log.restriction_of(self._context.user)
+        state = await self._load()
+        only_from = self._log.restriction_of(self._context.user)
         for job in jobs:
             if (failed := state.failed.get(job.message.id) or state.evicted.get(job.message.id)) is None:
                 raise InvalidInputError(f"job {job.message.position} has not failed, so it cannot be retried")
@@ -328,7 +331,8 @@ class Queue:
         state = await self._load()
         if self._log.restriction_of(self._context.user) is not None:
             raise ForbiddenError(f"only a worker or a room owner can purge queue {self.name!r}")
-        wanted, last = "failed" if failed else "waiting", state.last_job
+        wanted = "failed" if failed else "waiting"
+        last = state.last_job
         count = sum([job.state == wanted and job.message.position <= last async for job in self._list(state)])
         await self._log.send(Purge(failed=last) if failed else Purge(waiting=last))
         return count

@@ -41,11 +41,15 @@ class QueueState:
     """
 
     def __init__(self, snapshot: Snapshot, now: float, *, keep_evicted: bool = False) -> None:
-        self.through, self.start, self.start_time = snapshot.through, snapshot.start, snapshot.start_time
-        self.cursor, self.last_job = snapshot.cursor, snapshot.last_job
+        self.through = snapshot.through
+        self.start = snapshot.start
+        self.start_time = snapshot.start_time
+        self.cursor = snapshot.cursor
+        self.last_job = snapshot.last_job
         self.active = {job.id: replace(job) for job in snapshot.active}
         self.failed = {job.id: replace(job) for job in snapshot.failed}
-        self.has_evicted, self._keep_evicted = snapshot.has_evicted, keep_evicted
+        self.has_evicted = snapshot.has_evicted
+        self._keep_evicted = keep_evicted
         self.evicted: dict[str, ClaimedJob] = {}
         self.devices = set(snapshot.devices)
         self.erased = snapshot.erased
@@ -144,7 +148,8 @@ class QueueState:
         for job_id in job_ids:
             if (job := self.failed.get(job_id)) and may_retry(job, only_from):
                 job.attempts = 0
-                self.active[job_id], self._due_at[job_id] = self.failed.pop(job_id), now
+                self.active[job_id] = self.failed.pop(job_id)
+                self._due_at[job_id] = now
                 self._keep(job_id)
 
     def retry_evicted(self, jobs: Iterable[JobRef], now: float) -> None:
@@ -197,7 +202,8 @@ class QueueState:
                 yield job
 
     def _take_new(self, update: Update, now: float, *, revoked: bool) -> Iterable[ClaimedJob]:
-        rejected, skipped = {failure.id: failure for failure in update.reject}, set(update.skip)
+        rejected = {failure.id: failure for failure in update.reject}
+        skipped = set(update.skip)
         for job_id, place in update.claim:
             if place > self.cursor and len(self.active) < MAX_ACTIVE:
                 self.cursor = place
@@ -207,7 +213,9 @@ class QueueState:
                     yield ClaimedJob(job_id, place)
 
     def _assign(self, job: ClaimedJob, worker: str, wait: float, now: float) -> None:
-        job.worker, job.wait, job.revision = worker, wait, job.revision + 1
+        job.worker = worker
+        job.wait = wait
+        job.revision = job.revision + 1
         self.active[job.id] = job
         self._start_timer(job, now)
 

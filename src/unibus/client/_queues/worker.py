@@ -114,7 +114,8 @@ class Worker:
             with suppress(BusRestoredError):
                 await wait_first(self._apply_events(), self._queue.wait_for_revocation(self._state))
             self._state = await retry_outages(self._reopen)
-            self._backlog, self._last_sent = Backlog(self._state.waiting_after), START
+            self._backlog = Backlog(self._state.waiting_after)
+            self._last_sent = START
             self._reconcile()
 
     async def _apply_events(self) -> None:
@@ -145,7 +146,9 @@ class Worker:
         """Read the jobs that were stored before this worker started, or while its backlog was full."""
         while True:
             await self._needs_refill.wait()
-            state, backlog, end = self._state, self._backlog, self._state.last_job
+            state = self._state
+            backlog = self._backlog
+            end = self._state.last_job
             await self._queue.report_expired(state, backlog.through)
             async with aclosing(self._queue.read_jobs(backlog.through)) as jobs:
                 async for message in jobs:
@@ -160,7 +163,8 @@ class Worker:
 
     def _reconcile(self) -> None:
         """Start and cancel jobs to match the state, and forget the results that it reflects."""
-        state, held = self._state, self._state.held_by(self._id)
+        state = self._state
+        held = self._state.held_by(self._id)
         taken = self._granted | self._backlog.take_through(state.waiting_after)
         self._granted = {key: message for key, message in taken.items() if key in held}
         self._failures = {key: failure for key, failure in self._failures.items() if key in held}
@@ -185,7 +189,8 @@ class Worker:
         del self._running[key]
         self._messages.pop(key, None)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._error, self._leaving = error, True
+            self._error = error
+            self._leaving = True
         self._reconcile()
 
     async def _run_job(self, job: ClaimedJob, message: Message | None) -> None:
@@ -216,7 +221,8 @@ class Worker:
         return self._state.explain_erased(message.id, message.position.sequence)
 
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
-        attempts, limit = job.attempts, self._limits.attempts
+        attempts = job.attempts
+        limit = self._limits.attempts
         if attempts > limit:
             return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
         if (reason := self._check(message)) is not None:  # it may have changed since the claim
@@ -253,16 +259,19 @@ class Worker:
         return self._limits.lease / RENEWALS_PER_LEASE
 
     async def _send_updates(self) -> None:
-        sent_at, is_stored = inf, False
+        sent_at = inf
+        is_stored = False
         while self._error is None:
             if is_stored and not self._is_behind:
                 self._state.record_round_trip(sent_at, time.monotonic())
-                sent_at, is_stored = inf, False
+                sent_at = inf
+                is_stored = False
             if (event := self._next_event(time.monotonic())) is None:
                 due_at = self._state.next_due(self._id) if self._count_free() else None
                 await self._wait_for_change(min(self._renew_at, inf if due_at is None else due_at))
                 continue
-            state, sent_at = self._state, min(sent_at, time.monotonic())
+            state = self._state
+            sent_at = min(sent_at, time.monotonic())
             try:
                 receipt = await self._queue.send(event)
             except UnavailableError as error:
@@ -301,7 +310,8 @@ class Worker:
         return state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed)  # large ones less often
 
     def _next_event(self, now: float) -> QueueEvent | None:
-        state, renew = self._state, tuple[str, ...]()
+        state = self._state
+        renew = tuple[str, ...]()
         if now >= self._renew_at:
             self._renew_at, renew = now + self._renew_interval, tuple(state.held_by(self._id))
         elif self._is_behind:

@@ -73,7 +73,8 @@ class ReadCursor:
 
     def request(self) -> dict[str, object]:
         """Return the fields of a delivery request that select its frames."""
-        since, after = self._since, self._after
+        since = self._since
+        after = self._after
         fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
         if not isinstance(since, RewindRange):
             fields["checkpoint"] = {"frame": self.checkpoint.sequence, "stored_at": self.checkpoint.stored_at}
@@ -93,7 +94,8 @@ class ReadCursor:
         losses = []
         if rolled_back := reply.stored_at is not None and self.checkpoint.sequence > 0:
             self._since, self.checkpoint = Position(reply.start + 1, -1), self.checkpoint.roll_back()
-            self._end, self._last_discontinuity = None, 0
+            self._end = None
+            self._last_discontinuity = 0
             losses.append((reply.start + 1, ROLLED_BACK))
         else:
             self._check_start(reply.start)
@@ -137,7 +139,8 @@ class ReadCursor:
 
     def advance(self, sequence: int, stored_at: int, sent_at: int = 0) -> None:
         """Move the checkpoint to a frame."""
-        self.checkpoint, self._moved = self.checkpoint.advance(sequence, stored_at, sent_at), True
+        self.checkpoint = self.checkpoint.advance(sequence, stored_at, sent_at)
+        self._moved = True
 
     def step(self, frame: DeliveredFrame | Idle) -> bool:
         """Record that a frame was returned or the delivery is idle, and return whether reading is complete."""

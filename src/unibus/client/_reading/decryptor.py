@@ -64,7 +64,8 @@ class FrameDecryptor:
         Raises:
             DeviceUnknownError: No node has the device in its directory.
         """
-        replica, device = self._replica, envelope.device
+        replica = self._replica
+        device = envelope.device
         if device not in replica.directory.devices:
             await replica.sync_until(DIRECTORY, lambda: device in replica.directory.devices, received_at)
             if device not in replica.directory.devices:
@@ -134,7 +135,8 @@ class FrameDecryptor:
 
     def accept(self, envelope: Envelope, content: FrameContent, sequence: int = 0) -> None:
         """Validate a frame with `FrameValidator.accept`, and update the fork evidence."""
-        room, directory = self._replica.rooms[self._room], self._replica.directory
+        room = self._replica.rooms[self._room]
+        directory = self._replica.directory
         if self._generation != self._flusher.trust_store.generation:
             self._generation = self._flusher.trust_store.generation
             self._validator.forget_heads()
@@ -150,7 +152,8 @@ class FrameDecryptor:
 
     def report_unknown_key(self, room: VerifiedRoom, envelope: Envelope) -> EpochHiddenError | FrameInvalidError:
         """Return the error for a validly signed frame whose key is not in the log, and record it as evidence."""
-        epoch, directory = envelope.epoch, self._replica.directory
+        epoch = envelope.epoch
+        directory = self._replica.directory
         sender = directory.active_user_of(envelope.device)
         if sender is None or not room.may_write(sender, directory):
             return FrameInvalidError("the frame uses an unknown room key, and its sender has no write access")

@@ -69,7 +69,8 @@ class DeliveryState:
         if metadata is None:
             return self._handle_status(reply, headers) if headers and headers.get("Status") else None
         # A stored message is a frame even if it has status headers, which its publisher controls.
-        sequence, consumer_sequence = self.numbering.number(int(metadata[1])), int(metadata[2])
+        sequence = self.numbering.number(int(metadata[1]))
+        consumer_sequence = int(metadata[2])
         if consumer_sequence != self._consumer_sequence + 1:
             return Reopen()
         self._consumer_sequence = consumer_sequence

@@ -154,7 +154,8 @@ class RoomReader:
 
     async def _events(self) -> AsyncGenerator[Opening | DeliveredFrame | Idle, None]:
         """Yield each delivery's opening, frames and idle notices, and open another when it ends."""
-        backoff, lagging_nodes = backoff_delays(cap=MAX_REOPEN_DELAY), 0
+        backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
+        lagging_nodes = 0
         deadline = None
         while True:
             deadline = deadline or self._outage_deadline()
@@ -170,7 +171,9 @@ class RoomReader:
                         opening, state = await self._open_delivery(connection, self._inbox, stack)
                     finally:
                         connection.opening_slots.release()
-                    lagging_nodes, self._denials, deadline = 0, 0, None
+                    lagging_nodes = 0
+                    self._denials = 0
+                    deadline = None
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
                     self._logs_checked = False
@@ -270,7 +273,8 @@ class RoomReader:
             if self._cursor.is_at_end(state.last_sequence):
                 yield Idle(state.last_sequence)  # without waiting for a heartbeat
             while True:
-                started_at, action = self._clock(), None
+                started_at = self._clock()
+                action = None
                 try:
                     msg = await inbox.get()
                     if msg is None:
@@ -292,12 +296,14 @@ class RoomReader:
 
     def _record_idle(self, seconds: float) -> None:
         """Record idle time, clamped in case the machine was suspended or its clock changed."""
-        replica, idle_seconds = self._replica, min(max(0.0, seconds), IDLE_TIMEOUT)
+        replica = self._replica
+        idle_seconds = min(max(0.0, seconds), IDLE_TIMEOUT)
         if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory):
             self._context.flusher.mark_dirty()
 
     async def _process_with_retry(self, frame: DeliveredFrame) -> Iterable[Message]:
-        backoff, deadline = backoff_delays(), self._outage_deadline()
+        backoff = backoff_delays()
+        deadline = self._outage_deadline()
         while True:
             try:
                 messages = await self._process(frame, self._cursor.first_offset(frame.sequence))
@@ -415,7 +421,9 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
         reply = None
     match reply:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
-            last, stored_at, log = rest.get("last"), rest.get("stored_at"), rest.get("log")
+            last = rest.get("last")
+            stored_at = rest.get("stored_at")
+            log = rest.get("log")
             with contextlib.suppress(ValueError):
                 return DeliveryReply(
                     start,

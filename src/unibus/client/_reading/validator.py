@@ -118,7 +118,8 @@ class FrameValidator:
     def forget_heads(self) -> None:
         """Forget what earlier frames said about the logs, because those were rolled back."""
         self._room_floor = self._directory_floor = 0
-        self._pending_heads, self._revocations_key = None, (0, 0)
+        self._pending_heads = None
+        self._revocations_key = (0, 0)
 
     def advance(self, sequence: int, *, rejected: bool) -> None:
         """Record that all frames from `start` up to `sequence` were delivered."""

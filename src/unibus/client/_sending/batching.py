@@ -114,7 +114,8 @@ class PublishFuture:
         return not group.published or self._index in group.withdrawn
 
     def __await__(self) -> Generator[Any, None, Receipt]:
-        group, index = self._group, self._index
+        group = self._group
+        index = self._index
         if not (group.future.done() or index in group.withdrawn):
             group.unawaited -= 1
             self._waiters += 1
@@ -189,10 +190,12 @@ class Batcher:
         if not self._groups:
             return None
         groups = [self._groups.popleft()]
-        size, count = groups[0].size, len(groups[0].messages)
+        size = groups[0].size
+        count = len(groups[0].messages)
         while self._groups:
             group = self._groups[0]
-            size, count = size + group.size, count + len(group.messages)
+            size = size + group.size
+            count = count + len(group.messages)
             if size > max_bytes or count > MAX_MESSAGES_PER_FRAME or group.hidden is not groups[0].hidden:
                 break
             groups.append(self._groups.popleft())

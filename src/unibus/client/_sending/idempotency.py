@@ -208,7 +208,8 @@ class IdempotentSender:
             return
         if not is_for_queue(message, self._keys.queue):
             return
-        known, sent_at = self._keys.attempts.get(key), message.sent_at.timestamp()
+        known = self._keys.attempts.get(key)
+        sent_at = message.sent_at.timestamp()
         if known is None or known.sent_at <= sent_at:
             used_at = max(sent_at, known.used_at) if known else sent_at
             frame = frame_of(message)

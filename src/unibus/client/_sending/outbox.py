@@ -255,7 +255,8 @@ class Outbox:
         try:
             await connection.nats.publish(self._subject, in_flight.frame, reply)
         except MaxPayloadError:
-            size, limit = len(in_flight.frame), connection.nats.max_payload
+            size = len(in_flight.frame)
+            limit = connection.nats.max_payload
             self._finish(
                 in_flight,
                 TooLargeError(
@@ -265,7 +266,8 @@ class Outbox:
             )
 
     def _check_timeouts(self) -> None:
-        now, in_flight = self._timers.time(), self._in_flight
+        now = self._timers.time()
+        in_flight = self._in_flight
         # Queued messages do not expire while the server makes progress, however slowly.
         cutoff = now - self._timeout
         expired = self._queue.take_expired(now, cutoff if self._last_ack_at <= cutoff else -inf)

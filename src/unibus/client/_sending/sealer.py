@@ -98,10 +98,12 @@ class FrameSealer:
             NotFoundError: This identity is no longer a member.
             UnknownUserError: This identity was revoked.
         """
-        context, room = self._context, self._room
+        context = self._context
+        room = self._room
         fork_error = context.replica.fork_error
         if force_sync and not self._has_connected:  # later ones may follow a timeout or rejection, and are not shared
-            self._has_connected, force_sync = True, False
+            self._has_connected = True
+            force_sync = False
             await context.replica.catch_up(room.id, max(context.follower.missed_until, context.replica.recent))
         force_sync = force_sync or context.replica.is_suspect(room.id)
         # The local logs may be outdated, so sync before rejecting the send.
@@ -110,10 +112,12 @@ class FrameSealer:
         )
         has_synced = False
         while True:
-            generation, directory = self._stale_generation, context.directory
+            generation = self._stale_generation
+            directory = context.directory
             if refresh or generation > self._synced_generation:
                 await room.catch_up()
-                refresh, has_synced = False, True
+                refresh = False
+                has_synced = True
                 self._synced_generation = max(self._synced_generation, generation)
                 continue
             if not room.state.may_write(context.user, directory):
@@ -142,7 +146,9 @@ class FrameSealer:
         self._session = self._seal = None
 
     def _build_seal(self, key: bytes, heads: tuple[Head, Head]) -> SealFunction:
-        state, identity, keyring = self._room.state, self._context.identity, self._context.keyring
+        state = self._room.state
+        identity = self._context.identity
+        keyring = self._context.keyring
         session = self._session
         if session is None or session.epoch != state.epoch.number or session.exhausted:
             session = self._session = SenderSession(state.epoch.number, self._session_bytes)
@@ -166,7 +172,8 @@ class FrameSealer:
             session.bytes += len(frame.data)
             return frame
 
-        self._heads, self._seal = heads, seal
+        self._heads = heads
+        self._seal = seal
         return seal
 
 

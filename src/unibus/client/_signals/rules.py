@@ -18,7 +18,9 @@ MAX_SIGNAL_BYTES = 65_536
 MAX_SIGNAL_AGE = 30
 """Seconds by which a signal's timestamp may differ from the receiver's clock, in either direction."""
 ID_BYTES = 16
-REQUEST, REPLY, DECLINED = b"question", b"answer", b"declined"
+REQUEST = b"question"
+REPLY = b"answer"
+DECLINED = b"declined"
 # Larger frames are dropped without being queued or decrypted.
 MAX_SIGNAL_FRAME_BYTES = FRAME_OVERHEAD + 3 * MESSAGE_OVERHEAD + len(REQUEST) + ID_BYTES + MAX_SIGNAL_BYTES
 

@@ -255,7 +255,8 @@ class RoomSignals:
 
     def _dispatch(self, envelope: Envelope, content: FrameContent, recipient: str) -> DirectSignal | None:
         """Validate and dispatch a signal. For a request without a listener, return the reply that declines it."""
-        room, directory = self._room, self._context.directory
+        room = self._room
+        directory = self._context.directory
         sender = directory.user_of(envelope.device)
         handle = directory.handle_of(sender)
         check_fresh(content, time.time(), handle)

@@ -134,7 +134,9 @@ class SignalSubscriptions:
 
     @asynccontextmanager
     async def _subscribe(self, connection: BrokerConnection) -> AsyncGenerator[None, None]:
-        nats, room, user = connection.nats, self._room.id, self._context.user
+        nats = connection.nats
+        room = self._room.id
+        user = self._context.user
         # The broker allows direct signals only for members with write access.
         direct_subjects = [room_signals(room, "*", user)] if self._may_write() else []
         subscriptions = [

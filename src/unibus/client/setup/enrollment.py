@@ -101,7 +101,8 @@ async def init_profile(
     """
     check_handle(handle)
     profile = draft_profile(name, **settings)
-    identity, tls = await asyncio.to_thread(_ensure_identity, profile, None), tls_context_for(profile)
+    identity = await asyncio.to_thread(_ensure_identity, profile, None)
+    tls = tls_context_for(profile)
     bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
     return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity.device.nkey)
 
@@ -197,7 +198,8 @@ async def _redeem(
         if error.message.startswith("this identity "):  # it has been on the bus; the token is still unused
             raise ConstraintError(f"{error.message.partition(':')[0]}; {NEW_IDENTITY_ADVICE}") from error
         raise
-    user, profile = directory.user_of(identity.device), replace(profile, bus=token.bus)
+    user = directory.user_of(identity.device)
+    profile = replace(profile, bus=token.bus)
     return await asyncio.to_thread(_save, profile, directory.handle_of(user), user, invite_ca, directory)
 
 

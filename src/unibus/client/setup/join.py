@@ -92,7 +92,8 @@ async def redeem_token(
         raise invite_error or UnknownUserError(
             Advice("the server acknowledged the join, but does not list you as a user", Remedy.TELL_INVITER)
         ) from None
-    invite, final_handle = directory.invites.get(token.key.public), directory.handle_of(user)
+    invite = directory.invites.get(token.key.public)
+    final_handle = directory.handle_of(user)
     if invite is None or invite.used_by != user or token.user not in {None, user}:
         raise invite_error or VerificationError(
             "the server acknowledged the join, but did not record it; tell the person who invited you"

@@ -107,7 +107,9 @@ async def accept_rollback(
         KeyStoreError: The identity or state file is unusable.
     """
     profile = resolve_profile(profile)
-    identity, trusted, current = load_identity(profile.identity), TrustStore(profile.state_path), TrustStore()
+    identity = load_identity(profile.identity)
+    trusted = TrustStore(profile.state_path)
+    current = TrustStore()
     if trusted.bus is None:
         return []
     api = ControlApi(profile.url, identity.signing, time.time, timeout, tls_context_for(profile))

@@ -17,7 +17,10 @@ from unibus.errors import InvalidInputError
 
 PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
 PLATFORMS = ("manylinux_2_28_x86_64", "manylinux_2_17_x86_64", "manylinux2014_x86_64")
-SUMS, REQUIREMENTS, SOURCE, WHEELS = "SHA256SUMS", "requirements.txt", "source", "wheels"
+SUMS = "SHA256SUMS"
+REQUIREMENTS = "requirements.txt"
+SOURCE = "source"
+WHEELS = "wheels"
 _ID_LENGTH = 16
 
 ProgressReporter = Callable[[str], None]
@@ -107,7 +110,8 @@ def _check_executable(path: Path) -> None:
 
 
 def _download_wheels(staging: Path, pins: list[Pin], report: ProgressReporter) -> None:
-    pins_file, wheels = staging / "wanted.txt", staging / WHEELS
+    pins_file = staging / "wanted.txt"
+    wheels = staging / WHEELS
     pins_file.write_text("".join(pin.to_requirement() + "\n" for pin in pins))
     platforms = [argument for name in PLATFORMS for argument in ("--platform", name)]
     for python in PYTHON_VERSIONS:

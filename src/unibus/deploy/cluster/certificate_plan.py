@@ -66,7 +66,8 @@ def plan_certificates(
     authorities = {"route": route_ca, "server": client_ca}
     for node in cluster.nodes:
         for kind in KINDS:
-            paths, issuer = pair_paths(node.name, kind), authorities[kind]
+            paths = pair_paths(node.name, kind)
+            issuer = authorities[kind]
             key = _reusable_key(paths, reusable, mode)
             if mode is RenewalMode.KEEP and key is not None:
                 if problem := _check_leaf(node, kind, paths, {**existing, **_contents(new_files)}, now):
@@ -150,7 +151,8 @@ def _check_ca(paths: PairPaths, existing: FileContents, now: float) -> str:
 
 
 def _check_readable(paths: PairPaths, existing: FileContents) -> str:
-    certificate, key = existing.get(paths.certificate), existing.get(paths.key)
+    certificate = existing.get(paths.certificate)
+    key = existing.get(paths.key)
     if certificate is None:
         return "is missing"
     if key is None:
@@ -180,7 +182,8 @@ def _check_leaf(
 ) -> str:
     if problem := _check_readable(paths, existing):
         return problem
-    certificate, issuer = existing[paths.certificate], existing.get(AUTHORITIES[kind].certificate)
+    certificate = existing[paths.certificate]
+    issuer = existing.get(AUTHORITIES[kind].certificate)
     if not issuing.matches_key(certificate, existing[paths.key]):
         return f"does not match {paths.key}"
     if issuer is None or not issuing.is_signed_by(certificate, issuer):

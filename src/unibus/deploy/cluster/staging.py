@@ -17,7 +17,9 @@ from filelock import lock_descriptor
 from unibus._util.files import shell_quote, sync, sync_tree, write_new
 from unibus.errors import KeyStoreError
 
-_STAGED, _READY, _LOCK = ".staged", ".ready", ".lock"
+_STAGED = ".staged"
+_READY = ".ready"
+_LOCK = ".lock"
 UPLOAD_PREFIX = "sending-"
 """Prefix of the temporary directories that are uploaded to nodes."""
 MAX_FILE_BYTES = 1 << 20

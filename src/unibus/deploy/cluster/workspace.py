@@ -59,7 +59,8 @@ def read_cluster(base: Path) -> ClusterSpec:
         InvalidInputError: The file is unreadable or invalid.
     """
     template = base / layout.NODES
-    path, copy = _find_inventory(base), f"cp {shell_quote(template)} {shell_quote(base / layout.LOCAL_NODES)}"
+    path = _find_inventory(base)
+    copy = f"cp {shell_quote(template)} {shell_quote(base / layout.LOCAL_NODES)}"
     try:
         text = path.read_text("utf-8")
     except (OSError, UnicodeDecodeError) as error:

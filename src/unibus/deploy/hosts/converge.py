@@ -44,7 +44,8 @@ def converge(runner: ClusterRunner, desired: DesiredState, *, allow_downtime: bo
         ForbiddenError: A step is unsafe or impossible.
         UnreachableError: A step failed, or a node did not recover in time.
     """
-    cluster, facts = runner.cluster, runner.fetch_facts()
+    cluster = runner.cluster
+    facts = runner.fetch_facts()
     to_stop = [name for name, host in facts.items() if host.started_at and allow_downtime]
     facts |= {name: replace(facts[name], started_at=0) for name in to_stop}
     stopped = [name for name, host in facts.items() if not host.started_at]

@@ -84,7 +84,8 @@ def find_availability_problem(nodes: Sequence[NodeReport]) -> str | None:
 
 
 def _node_faults(report: NodeReport) -> Iterator[str]:
-    health, name = report.health, report.name
+    health = report.health
+    name = report.name
     if health is None:
         yield f"{name}: {report.error}"
         return

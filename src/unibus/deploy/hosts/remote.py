@@ -34,7 +34,8 @@ CommandRunner = Callable[[list[str], str], str]
 ServiceVerb = Literal["start", "restart", "stop", "switch back"]
 
 _UNIT_NAME = Path(UNIT_PATH).name
-_INSTALLER, _WHEEL = "unibus.deploy.node_installer", "unibus.whl"
+_INSTALLER = "unibus.deploy.node_installer"
+_WHEEL = "unibus.whl"
 # The service user cannot run a Python from a home directory, and the host's pip configuration could add an index.
 _ENV = ("env", "-i", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "PIP_CONFIG_FILE=/dev/null")
 _MODES = "--chmod=D0700,F0600"

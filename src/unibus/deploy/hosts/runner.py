@@ -75,7 +75,8 @@ class ClusterRunner:
 
     def wait(self, get_reason: Callable[[], str]) -> None:
         """Poll until `get_reason` returns no reason to wait."""
-        deadline, last_summary = time.monotonic() + self.timeout, ""
+        deadline = time.monotonic() + self.timeout
+        last_summary = ""
         while reason := get_reason():
             if time.monotonic() > deadline:
                 raise UnreachableError(f"{reason}; gave up after {self.timeout} s: fix that, and repeat this command")
@@ -93,7 +94,8 @@ class ClusterRunner:
             ForbiddenError: Continuing is unsafe.
         """
         self.fetch_facts()  # fail before the slower health checks if a host is unreachable
-        done, was_healthy = list(started), [name for name, state in self.fetch_health().items() if state.ok]
+        done = list(started)
+        was_healthy = [name for name, state in self.fetch_health().items() if state.ok]
         switched = ""
         while True:
             try:
@@ -123,7 +125,8 @@ class ClusterRunner:
         ready: list[rollout.Start | rollout.Restart | rollout.Finished] = []
 
         def poll() -> str:
-            facts, health = self.fetch_facts(), self.fetch_health()
+            facts = self.fetch_facts()
+            health = self.fetch_health()
             action = rollout.next_action(
                 self.cluster, facts, health, done, restart_all=restart_all, was_healthy=was_healthy
             )

@@ -184,7 +184,8 @@ class Health(Response):
     @property
     def availability_problem(self) -> str | None:
         """Why the bus would not survive the loss of one node, or None if it is highly available."""
-        cluster, store = self.cluster, self.store
+        cluster = self.cluster
+        store = self.store
         if store.engine == "sqlite" or store.replicas == 1:
             return "there is only one replica, so losing its node stops the bus"
         if cluster is None or store.replicas is None or not (store.quorum and cluster.quorum):

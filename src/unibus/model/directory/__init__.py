@@ -85,7 +85,8 @@ class Directory(DirectoryState):
                 self.invites[body.invite] = replace(invite, used_by=record.new_user.user)
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
-                self.revoked[user], self.changed_roles[user] = record.at, None
+                self.revoked[user] = record.at
+                self.changed_roles[user] = None
                 self.exposed.discard(user)
                 self._end_devices({device.id for device in self.devices_of(user) if device.revoked is None}, record)
             case UserRole(user=user, role=role):
@@ -155,8 +156,10 @@ class Directory(DirectoryState):
             self.invites[invite.invite] = replace(invite, withdrawn=True)
 
     def _add_user(self, record: Record, handle: str, role: Role, added_by: DeviceId, host: str | None = None) -> None:
-        card, sequence = record.new_user, record.sequence
-        user, device = card.user, DeviceId(card.user)
+        card = record.new_user
+        sequence = record.sequence
+        user = card.user
+        device = DeviceId(card.user)
         hosts = (HostEntry(device, host, by_invite=True),) if host else ()
         self.users[user] = UserEntry(user, handle, role, card.sealing, sequence, hosts=hosts)
         self.user_keys[user] = [UserKey(1, card.sealing, sequence)]
@@ -192,7 +195,8 @@ class Directory(DirectoryState):
 
     def _add_user_key(self, record: Record, body: UserRekey) -> None:
         user = self.user_of(record.device)
-        keys, sealed = self.user_keys[user], {DeviceId(key): unb64u(text) for key, text in body.sealed.items()}
+        keys = self.user_keys[user]
+        sealed = {DeviceId(key): unb64u(text) for key, text in body.sealed.items()}
         keys.append(UserKey(len(keys) + 1, unb64u(body.sealing), record.sequence, sealed, unb64u(body.previous)))
         self.rekeyed.add(user)
         self.exposed.discard(user)

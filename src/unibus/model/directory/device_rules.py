@@ -88,7 +88,8 @@ def check_can_add(state: DirectoryState, user: str, name: str) -> None:
 
 def check_add(state: DirectoryState, record: Record, body: DeviceAdd) -> None:
     """Check a `device.add` record."""
-    signer, card = state.devices[record.device], record.new_device
+    signer = state.devices[record.device]
+    card = record.new_device
     require_card_for(state, card, signer.user)
     if signer.sealing is None:
         if (card.device, body.name) != (signer.id, FIRST_DEVICE_NAME):
@@ -120,7 +121,8 @@ def check_rekey(state: DirectoryState, record: Record, body: UserRekey) -> None:
 
 def check_replace(state: DirectoryState, record: Record, body: RecoveryReplace) -> None:
     """Check a `recovery.replace` record."""
-    signer, card = state.devices[record.device], record.new_device
+    signer = state.devices[record.device]
+    card = record.new_device
     if not signer.is_recovery:
         raise RecoveryCodeRequiredError("replacing the recovery code needs the current one")
     require_card_for(state, card, signer.user)
@@ -130,7 +132,8 @@ def check_replace(state: DirectoryState, record: Record, body: RecoveryReplace) 
 
 def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
     """Check a `user.lock` record."""
-    signer, handle = state.user_of(record.device), state.handle_of(body.user)
+    signer = state.user_of(record.device)
+    handle = state.handle_of(body.user)
     if not state.is_admin(signer):
         raise ForbiddenError("only an admin can lock a user")
     if body.user == signer:

@@ -203,7 +203,8 @@ class DirectoryState:
 
     def active_user_of(self, device: DeviceId, sequence: int | None = None) -> str | None:
         """Return the device's user if both were active after record `sequence`, by default the last. Otherwise None."""
-        entry, sequence = self.devices.get(device), self.head.sequence if sequence is None else sequence
+        entry = self.devices.get(device)
+        sequence = self.head.sequence if sequence is None else sequence
         if entry is None or sequence < entry.added or (entry.revoked is not None and entry.revoked <= sequence):
             return None
         return entry.user

@@ -76,12 +76,16 @@ class VerifiedRoom(RoomState):
 
     def apply(self, record: Record, directory: Directory) -> None:
         """Apply a record that has passed `check`."""
-        body, sequence, signer = record.body, record.sequence, directory.user_of(record.device)
+        body = record.body
+        sequence = record.sequence
+        signer = directory.user_of(record.device)
         recipients = self.recipients(record, directory)
         self._drop_void_invitations(record, directory)
         match body:
             case RoomCreate():
-                self.name, self.history, self.created = body.name, body.history, record.at
+                self.name = body.name
+                self.history = body.history
+                self.created = record.at
                 self._set_role(signer, "owner", record)
             case RoomAccept():
                 self._set_role(signer, self.invitations[signer].role, record)
@@ -125,7 +129,8 @@ class VerifiedRoom(RoomState):
             case RoomTopic() as body:
                 self.encrypted_topic = body
             case RoomArchive():
-                self.archived, self._archived_at = record.sequence, record.at
+                self.archived = record.sequence
+                self._archived_at = record.at
 
     def _drop_void_invitations(self, record: Record, directory: Directory) -> None:
         if record.directory and record.directory.sequence > self.directory_sequence:

@@ -59,11 +59,13 @@ class Deletions:
 
     def count_erased(self, sender: str, envelope: Envelope, frames: int) -> int:
         """Return how many of the `frames` frames before one in its session are deleted as a whole."""
-        erased, session = self._places.get(sender, ()), envelope.session
+        erased = self._places.get(sender, ())
+        session = envelope.session
         gap = range(max(0, envelope.counter - frames), envelope.counter)
         if frames < len(erased):  # either can be huge: the sender chooses the counter
             return sum(_place(session, counter) in erased for counter in gap)
-        first, end = _place(session, gap.start), _place(session, gap.stop)
+        first = _place(session, gap.start)
+        end = _place(session, gap.stop)
         return sum(first <= place < end for place in erased)
 
 

@@ -224,7 +224,8 @@ def _check_topic(context: RuleContext, body: RoomTopic) -> None:
     state = context.state
     if body.key_epoch != state.epoch.number:
         raise ConstraintError(f"the topic must use the key of epoch {state.epoch.number}, not {body.key_epoch}")
-    directory, sequence = context.directory, context.directory_head.sequence
+    directory = context.directory
+    sequence = context.directory_head.sequence
     if not state.holders() <= state.key_recipients(directory, sequence):
         raise ConstraintError("a former member has the room's key: rotate it before changing the topic")
     if state.holder_has_rekeyed(directory, state.head.sequence, sequence):

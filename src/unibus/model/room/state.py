@@ -219,7 +219,8 @@ class RoomState:
                 holder of the key that was current from that point, or replaced a user key that it was sealed to. It is
                 None if there is no such record.
         """
-        intervals, end = self._key_intervals, self.head.sequence + 1
+        intervals = self._key_intervals
+        end = self.head.sequence + 1
         # Each is a user, a directory record, and the room record from which that no longer exposes the key.
         exposures = [
             (user, revoked, end)
@@ -278,14 +279,16 @@ class RoomState:
 
     def needs_consent(self, record: Record, directory: DirectoryState) -> bool:
         """Return whether `record` only invites a user, because its signer was not an admin."""
-        signer, sequence = directory.user_of(record.device), record.directory.sequence if record.directory else 0
+        signer = directory.user_of(record.device)
+        sequence = record.directory.sequence if record.directory else 0
         return added_member(record, directory) is not None and not directory.admin_at(signer, sequence)
 
     def recipients(self, record: Record, directory: DirectoryState) -> frozenset[str]:
         """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
         body = record.body
         if isinstance(body, RoomCreate):
-            signer, added = directory.user_of(record.device), added_member(record, directory)
+            signer = directory.user_of(record.device)
+            added = added_member(record, directory)
             return frozenset({signer, added[0]} if added else {signer})
         if isinstance(body, RoomAdd) and body.epoch is None:
             return frozenset({body.user})

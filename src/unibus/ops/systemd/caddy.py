@@ -81,7 +81,8 @@ def plan_imports(caddyfile: str, site: Path, *, has_limits: bool) -> list[str]:
     if has_limits or f"import {LIMITS_FILE}" in lines:
         return steps
     start, first = next(((index, line) for index, line in enumerate(lines) if line), (0, ""))
-    depth, options = 0, []
+    depth = 0
+    options = []
     for line in lines[start:] if first == "{" or first.startswith("import ") else ():
         options.append(line)
         if (depth := depth + line.count("{") - line.count("}")) == 0:

@@ -222,7 +222,8 @@ def plan_linger() -> list[str]:
 
 def plan_proxy(service: Service, staging: Path) -> list[str]:
     """Write Caddy's files for `service` to `staging`, and return the commands with which root installs them."""
-    site, steps = caddy.site_path(service), plan_packages("caddy")
+    site = caddy.site_path(service)
+    steps = plan_packages("caddy")
     adapt = ("caddy", "adapt", "--adapter", "caddyfile", "--config")
     replaced = _list_replaced_sites(service, staging)
     own_text = "".join(map(read_text, [site, *replaced]))

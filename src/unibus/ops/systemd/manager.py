@@ -89,7 +89,8 @@ class ServiceManager(Installation):
 
     def configure_node(self, node: Service, checkout: Path | None, *, tls: bool) -> None:
         """Check and complete the node's settings, and create its data directory, in `checkout` if there is one."""
-        path, link = self.settings_path(node), self.root / "local_files"
+        path = self.settings_path(node)
+        link = self.root / "local_files"
         text = read_text(path)
         self._check_settings(node)
         # The staged site outlives an uninstallation, like the settings that go with it.

@@ -72,7 +72,8 @@ def write_setting(text: str, name: str, value: str) -> str:
 def configure(text: str, path: Path, domain: str, *, tls: bool) -> str:
     """Return the settings for a node behind Caddy, or with its own CA. Raises InvalidInputError for a conflict."""
     active = re.sub(r"(?m)^\s*[#;].*", "", text)
-    conflicts, values = {}, {}
+    conflicts = {}
+    values = {}
     if domain and tls:
         raise InvalidInputError(
             f"Caddy handles TLS for this node: to change that, uninstall the node and remove {path}"

@@ -170,7 +170,8 @@ def render_units(service: Service, node_unit: str) -> dict[str, str]:
     if service.kind == "node":
         return {NODE_UNIT: node_unit}
     hardening = node_unit.partition("\n# Hardening")[2].partition("\n\n")[0].splitlines()[1:]
-    kind, words = KINDS[service.kind], list(map(_quote, service.arguments))
+    kind = KINDS[service.kind]
+    words = list(map(_quote, service.arguments))
     if not kind.command:  # systemd would take some first characters as prefixes, and rejects others
         words[:1] = [f"{_BIN}/{name}"] if (name := service.arguments[0]) in RELEASE_PROGRAMS else ["env", words[0]]
     lines = [

@@ -62,7 +62,8 @@ def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHa
         UpgradeRequiredError: A newer unibus wrote it.
         OSError: A file cannot be read or written.
     """
-    manifest, size = Manifest(directory / MANIFEST), path.stat().st_size
+    manifest = Manifest(directory / MANIFEST)
+    size = path.stat().st_size
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size))
         archive.extract_all(directory)

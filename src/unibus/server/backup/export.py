@@ -159,7 +159,8 @@ class BackupService:
         """Check the cluster's replicas, then `scan` this node. Raises the errors of `reserve` and `scan`."""
         async with self.reserve(actor, "verify"):
             progress("checking replicas", 0, None)
-            damage, unchecked = list[Damage](), list[Damage]()
+            damage = list[Damage]()
+            unchecked = list[Damage]()
             for replica in await self._messages.verify_replicas():
                 item = Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
                 (damage if replica.damaged else unchecked).append(item)
@@ -220,7 +221,8 @@ class BackupService:
 
     def _check_files(self, manifest: Manifest, progress: ProgressHandler) -> None:
         report = self._damage.report
-        done, total = 0, sum(blob.size for blob in manifest.blobs())
+        done = 0
+        total = sum(blob.size for blob in manifest.blobs())
         for part in manifest.lines():
             if isinstance(part, BlobPart):
                 progress("checking blobs", done, total)
@@ -244,9 +246,11 @@ class BackupService:
             for text in manifest:
                 match read_line(text):
                     case BlobPart() as part:
-                        path, expected_digest = self._work_dir / "blobs" / f"{part.room}.{part.id}", part.id
+                        path = self._work_dir / "blobs" / f"{part.room}.{part.id}"
+                        expected_digest = part.id
                     case MessagesPart() | RecordsPart() as part:
-                        path, expected_digest = self._work_dir / part.name, part.sha256
+                        path = self._work_dir / part.name
+                        expected_digest = part.sha256
                     case _:
                         continue
                 yield member_header(part.name, part.size)
@@ -339,7 +343,8 @@ async def _snapshot_parts(
         nats_server=state.nats_server,
     )
     async for blob in blobs:
-        key, blob_manifest = blob.key, b64u(blob.metadata)
+        key = blob.key
+        blob_manifest = b64u(blob.metadata)
         try:
             yield BlobPart(
                 room=key.scope,

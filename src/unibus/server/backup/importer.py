@@ -98,7 +98,8 @@ async def check_import(contents: BusContents, target: ImportTarget, now: float) 
         )
     stage = await fetch_stage(target, manifest)
     if stage == "empty":
-        messages, blobs = manifest.messages().bytes, sum(blob.size for blob in manifest.blobs())
+        messages = manifest.messages().bytes
+        blobs = sum(blob.size for blob in manifest.blobs())
         capacity = await target.messages.capacity()
         for content, size, room in (
             ("messages", messages, capacity.messages),
@@ -143,7 +144,8 @@ async def import_bus(
 
 async def _start(contents: BusContents, target: ImportTarget, now: int) -> tuple[int, MigrationEntry]:
     """Claim the target, and return the position and contents of the log entry that says so."""
-    store, header = target.store, contents.manifest.header()
+    store = target.store
+    header = contents.manifest.header()
     source = await asyncio.to_thread(contents.manifest.digest)
     position, entry = await last_migration(store)
     if entry is None or entry.stage == "aborted":
@@ -179,7 +181,8 @@ def _has_bus_error(target: ImportTarget) -> ConstraintError:
 
 
 async def _import_blobs(contents: BusContents, store: BlobStore, progress: ProgressHandler) -> None:
-    done, total = 0, sum(blob.size for blob in contents.manifest.blobs())
+    done = 0
+    total = sum(blob.size for blob in contents.manifest.blobs())
 
     async def copy(blob: tuple[BlobPart, ReadBlob]) -> None:
         nonlocal done
@@ -209,9 +212,11 @@ async def _import_messages(contents: BusContents, messages: MessageImporter, ent
 
 
 async def _import_records(contents: BusContents, target: ImportTarget, progress: ProgressHandler) -> None:
-    manifest, copy = contents.manifest, contents.directory / "copy.sqlite3"
+    manifest = contents.manifest
+    copy = contents.directory / "copy.sqlite3"
     rename = partial(target_log_name, bus=manifest.header().bus, reserved_prefix=target.reserved_prefix)
-    done, total = count(1), sum(head.sequence for head in manifest.heads())
+    done = count(1)
+    total = sum(head.sequence for head in manifest.heads())
 
     def compare() -> None:
         with read_snapshot(contents.records, checked=True) as source, read_snapshot(copy) as imported:

@@ -76,7 +76,8 @@ class BusTotals:
 
 def count_totals(manifest: Manifest) -> BusTotals:
     """Add up what a manifest lists."""
-    lengths, messages = [head.sequence for head in manifest.heads()], manifest.messages()
+    lengths = [head.sequence for head in manifest.heads()]
+    messages = manifest.messages()
     blob_sizes = [blob.size for blob in manifest.blobs()]
     return BusTotals(
         bus=manifest.header().bus,

@@ -102,7 +102,8 @@ async def restore(
 def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
     """Lock a data directory that has no bus. On error, remove what this function created."""
     is_new = not path.exists()
-    had_lock, had_format_file = (path / "lock").exists(), (path / FORMAT_FILE).exists()
+    had_lock = (path / "lock").exists()
+    had_format_file = (path / FORMAT_FILE).exists()
     with DataDir(path) as locked_dir:
         if locked_dir.has_data:
             raise StartupError(f"{path} already contains a bus: move it away, or use another --data-dir")
@@ -130,7 +131,8 @@ async def _restore_into(
     unpacked = work_dir / "unpacked"
     unpacked.mkdir(mode=0o700)
     contents = unpack(await decrypt_backup(path, decrypt_with, unpacked), unpacked, None, progress)
-    header, verified = contents.manifest.header(), contents.verified
+    header = contents.manifest.header()
+    verified = contents.verified
     messages = _OfflineMessages(BrokerOptions(work_dir, port=0, binary=nats_server, node=header.node))
     store = await SqliteStore.open(work_dir / STORE_FILE, synchronous="OFF")  # synced once, before the commit
     try:

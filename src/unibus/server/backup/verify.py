@@ -76,7 +76,8 @@ def verify(
         BackupInvalidError: The copy is unreadable or does not belong to the manifest.
         UpgradeRequiredError: The copy's schema or the level of a log is too high for this version.
     """
-    total, counter = sum(head.sequence for head in manifest.heads()), count(1)
+    total = sum(head.sequence for head in manifest.heads())
+    counter = count(1)
     with read_snapshot(records) as snapshot:
         verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(counter), total), on_damage)
     for blob in manifest.blobs():

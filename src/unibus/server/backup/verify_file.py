@@ -69,7 +69,8 @@ def _extract_for_checks(
     path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
 ) -> tuple[DeviceId, BackupSignature] | None:
     """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
-    size, signature = path.stat().st_size, None
+    size = path.stat().st_size
+    signature = None
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
         archive.extract_all(work_dir)

@@ -119,7 +119,8 @@ class Broker:
 
     def status(self) -> BrokerStatus:
         """Return the broker's part of `/healthz`, as last read from the server."""
-        session, down_reason = self.supervisor.session, self.supervisor.down_reason
+        session = self.supervisor.session
+        down_reason = self.supervisor.down_reason
         server = session.monitor.status if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
         storage_problem = self._server.storage_problem()

@@ -221,7 +221,9 @@ async def _connect(
 async def _connect_once(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
 ) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
-    closed, throttle, is_connected = asyncio.Event(), LogBudget(_MAX_ERRORS_PER_HOUR), False
+    closed = asyncio.Event()
+    throttle = LogBudget(_MAX_ERRORS_PER_HOUR)
+    is_connected = False
 
     async def on_closed() -> None:
         if is_connected and not lost.done():

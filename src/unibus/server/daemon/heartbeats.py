@@ -119,11 +119,13 @@ def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings:
         if node.heartbeat.min_protocol > PROTOCOL:
             version = node.heartbeat.version
             return f"{node.name} runs a newer unibus ({version}) that cannot work with this one: upgrade this node"
-        theirs, ours = node.heartbeat.settings.model_dump(), settings.model_dump()
+        theirs = node.heartbeat.settings.model_dump()
+        ours = settings.model_dump()
         for name, value in ours.items():
             if theirs[name] != value:
                 setting = name.replace("_", " ")
-                local, remote = _format_setting(value), _format_setting(theirs[name])
+                local = _format_setting(value)
+                remote = _format_setting(theirs[name])
                 return f"{setting} is {local} here and {remote} on {node.name}: they must match"
     return None
 

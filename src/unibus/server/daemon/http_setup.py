@@ -79,7 +79,8 @@ async def serve(
     app.middlewares.insert(0, forwarding_middleware(proxies, state.options.public_url, log))
     listener = Listener(app, options, log)
     api.metrics.http_connections.set_function(lambda: len(listener.connections))
-    host, port = state.options.http_host, state.options.http_port
+    host = state.options.http_host
+    port = state.options.http_port
     try:
         return await stack.enter_async_context(listener.listen(host, port, SHUTDOWN_TIMEOUT))
     except OSError as error:

@@ -192,8 +192,11 @@ class _StatusReporter:
     """Keeps the node's health in the service manager's status line. Reading that needs no URL or certificate."""
 
     def __init__(self, node: Node, notifier: SystemdNotifier) -> None:
-        self._node, self._notifier, options = node, notifier, node.state.options
-        http, nats = host_port(options.http_host, node.http_port), host_port(options.nats_host, node.broker.client_port)
+        self._node = node
+        self._notifier = notifier
+        options = node.state.options
+        http = host_port(options.http_host, node.http_port)
+        nats = host_port(options.nats_host, node.broker.client_port)
         self._addresses = f"{'https' if options.tls else 'http'} {http}, nats {nats}"
         self._problems = ["starting"]
 

@@ -60,7 +60,8 @@ class SystemdNotifier:
         """
         liveness = Liveness(clock())
         while True:
-            broker, now = get_status(), clock()
+            broker = get_status()
+            now = clock()
             liveness = liveness.update(broker, now)
             self.notify(STATUS=format_status(broker), **({"WATCHDOG": "1"} if liveness.is_alive(now) else {}))
             await asyncio.sleep(self.interval or _STATUS_INTERVAL)

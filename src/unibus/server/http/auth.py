@@ -46,7 +46,9 @@ from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.rate_limit import RequestRateLimiter
 from unibus.server.services.audit import ACTOR
 
-_INPUT, _SIGNATURE, _DIGEST = istr("Signature-Input"), istr("Signature"), istr("Content-Digest")
+_INPUT = istr("Signature-Input")
+_SIGNATURE = istr("Signature")
+_DIGEST = istr("Content-Digest")
 # A slash in Host would move part of the path into the authority, giving two requests the same signed URL.
 _HOST = re.compile(r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?")
 _DIGEST_MISMATCH = "the body does not match the signed Content-Digest"
@@ -253,7 +255,8 @@ class Authenticator:
 
     def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
         headers = request.headers
-        signature_input, signature = _single_header(headers, _INPUT), _single_header(headers, _SIGNATURE)
+        signature_input = _single_header(headers, _INPUT)
+        signature = _single_header(headers, _SIGNATURE)
         if signature_input is None or signature is None:
             raise SignatureMissingError("this request must be signed; use the unibus client or see /openapi.json")
         signed = httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
@@ -325,7 +328,8 @@ def _verify_target(signed: httpsig.RequestSignature, request: web.BaseRequest) -
 
 def _target_uris(request: web.BaseRequest) -> list[str]:
     """Return the URLs that the client may have signed, without normalization (RFC 9421 section 2.2.2)."""
-    host, path = request.get(FORWARDED_HOST) or _single_header(request.headers, hdrs.HOST), request.raw_path
+    host = request.get(FORWARDED_HOST) or _single_header(request.headers, hdrs.HOST)
+    path = request.raw_path
     if host is None or not _HOST.fullmatch(host) or not path.startswith("/"):
         raise InvalidInputError(
             "a signed request needs one Host header with a plain name, and a target that starts with /"

@@ -45,7 +45,8 @@ async def _read_chunks(request: web.BaseRequest, limit: int, seconds: float) -> 
         raise InvalidInputError("Content-Encoding is not supported; send the body uncompressed")
     if (request.content_length or 0) > limit:
         raise _too_large(limit)
-    size, content = 0, request.content
+    size = 0
+    content = request.content
     deadline = asyncio.get_running_loop().time() + seconds
     try:
         while True:

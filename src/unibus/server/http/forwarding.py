@@ -63,7 +63,8 @@ def forwarding_middleware(proxies: TrustedProxies, public_url: str | None, log: 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         nonlocal warned
-        peer, headers = request.remote or "", request.headers
+        peer = request.remote or ""
+        headers = request.headers
         client = proxies.client_address(peer, headers.getall(hdrs.X_FORWARDED_FOR, ()))
         if client != peer:
             request = request.clone(remote=client)

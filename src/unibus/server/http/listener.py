@@ -49,7 +49,8 @@ class Listener(http_listener.Listener):
     """Serves the daemon's application."""
 
     def __init__(self, app: web.Application, options: ListenerOptions, log: structlog.stdlib.BoundLogger) -> None:
-        clock, key = options.clock, options.connection_key
+        clock = options.clock
+        key = options.connection_key
         super().__init__(app, options.limits, options.tls, strangers_only=False, clock=clock, connection_key=key)
         self.options = options
         self._log = log

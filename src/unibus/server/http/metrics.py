@@ -59,7 +59,8 @@ class _StateCollector(Collector):
         self._metrics: list[Metric] = []
 
     async def refresh(self, *, tls_proxy: bool) -> None:
-        directory, health = self._directory, await self._get_health()
+        directory = self._directory
+        health = await self._get_health()
         damaged = bool(self._damage.summary or health.broker.data_loss)
         self._metrics = [
             _gauge("users", "Active users.", len(directory.users) - len(directory.revoked)),

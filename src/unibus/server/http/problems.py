@@ -100,14 +100,16 @@ def error_middleware(
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         started_at = clock()
-        status, failure = 500, None
+        status = 500
+        failure = None
         try:
             for observer in observers:
                 observer.on_start(request)
             response = await handler(request)
             status = response.status
         except UnibusError as error:
-            status, failure = http_status(error), error
+            status = http_status(error)
+            failure = error
             if status >= 500:
                 failures.log_expected(error, request, started_at)
             return await _send_error(request, error)

@@ -31,9 +31,11 @@ def select_range(size: int, range_header: str | None) -> ByteRange | Unsatisfiab
         return whole
     first, last = match.groups()
     if not first:
-        start, stop = max(0, size - int(last)), size
+        start = max(0, size - int(last))
+        stop = size
     else:
-        start, stop = int(first), min(size, int(last) + 1) if last else size
+        start = int(first)
+        stop = min(size, int(last) + 1) if last else size
         if last and int(last) < start:
             return whole
     return ByteRange(start, stop, partial=True) if start < stop else Unsatisfiable()

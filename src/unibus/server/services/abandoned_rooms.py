@@ -81,7 +81,8 @@ class AbandonedRoomPurger:
             StorageUnavailableError: The store is unavailable.
         """
         await self._catch_up()
-        cutoff, due = self._clock() - self._grace, set()
+        cutoff = self._clock() - self._grace
+        due = set()
         for room in await self._find_candidates():
             since = await self._find_abandonment_time(room)
             if since is not None and since <= cutoff:

@@ -284,7 +284,8 @@ class BlobService:
     async def sweep(self) -> int:
         """Delete idle uploads and the blobs of unknown rooms, and return their number."""
         self._cache.check_current()  # on a stale node, existing rooms would look unknown
-        cutoff, dropped = self._clock() - GRACE_PERIOD, 0
+        cutoff = self._clock() - GRACE_PERIOD
+        dropped = 0
         uploads, blobs = await self._store.scan()
         for upload in uploads:
             if upload.updated_at < cutoff and await self._drop_upload(upload.key):
@@ -305,7 +306,9 @@ class BlobService:
         listed_at, oldest = self._listings.get(room, (0.0, 0.0))
         if oldest >= now - max_age and listed_at <= now < listed_at + RELIST_INTERVAL:
             return  # a listing reads every blob's metadata
-        after, oldest, dropped = "", now, 0
+        after = ""
+        oldest = now
+        dropped = 0
         while page := await self._store.list_blobs(room, after, _PAGE_SIZE):
             for info in page:
                 if info.stored_at >= now - max_age:

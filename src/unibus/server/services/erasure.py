@@ -80,11 +80,15 @@ class ErasureSweeper:
             return False
 
     async def _sweep(self) -> bool:
-        state, after, finished = await self._check_stream(), "", True
-        progress, known = self._progress, len(self._progress.done)
+        state = await self._check_stream()
+        after = ""
+        finished = True
+        progress = self._progress
+        known = len(self._progress.done)
         while page := await self._store.index_entries(_PREFIX, after, _PAGE_SIZE):
             for after, value in page:
-                room, digest = after.rpartition("/")[2], sha256(after.encode() + value).hexdigest()[:32]
+                room = after.rpartition("/")[2]
+                digest = sha256(after.encode() + value).hexdigest()[:32]
                 if digest in progress.done or digest in self._unreadable:
                     continue
                 try:
@@ -108,11 +112,14 @@ class ErasureSweeper:
 
     async def _check_stream(self) -> StreamState:
         """Start again if the stream was restored or went back in time. Otherwise its count of removals only grows."""
-        state, progress = await self._fetch_state(), self._progress
-        discontinuities, removed = state.numbering.to_json(), state.last - state.messages
+        state = await self._fetch_state()
+        progress = self._progress
+        discontinuities = state.numbering.to_json()
+        removed = state.last - state.messages
         if discontinuities != progress.discontinuities or removed < progress.removed:
             progress.done.clear()
             with suppress(OSError):
                 self._path.unlink()
-        progress.discontinuities, progress.removed = discontinuities, removed
+        progress.discontinuities = discontinuities
+        progress.removed = removed
         return state

@@ -201,7 +201,8 @@ class JetStream:
         """Ask the stream leader for the first message on `subject` stored at or after a Unix `timestamp`."""
         # nats.js has no start_time.
         start = datetime.fromtimestamp(timestamp, UTC).isoformat()
-        call, body = f"STREAM.MSG.GET.{stream}", {"next_by_subj": subject, "start_time": start}
+        call = f"STREAM.MSG.GET.{stream}"
+        body = {"next_by_subj": subject, "start_time": start}
         response = await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND))
         return None if response is None else int(response["message"]["seq"])
 
@@ -224,7 +225,8 @@ class JetStream:
     async def delete_message(self, stream: str, sequence: int, *, erase: bool = False) -> bool:
         """Delete one message if it exists, and return whether this did. `erase` also overwrites it on disk."""
         # nats.js cannot set no_erase, without which the server overwrites the message on disk.
-        call, body = f"STREAM.MSG.DELETE.{stream}", {"seq": sequence, "no_erase": not erase}
+        call = f"STREAM.MSG.DELETE.{stream}"
+        body = {"seq": sequence, "no_erase": not erase}
         return bool(await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED)))
 
     async def add_consumer(self, stream: str, config: ConsumerConfig) -> ConsumerInfo:

@@ -16,12 +16,14 @@ def summarize_github(payload: dict[str, Any], event: str) -> Alert:
     """Summarize an event named by `X-GitHub-Event`. Payloads have hundreds of links, so attach the original too."""
     subjects = [name for name in _SUBJECTS if isinstance(payload.get(name), dict)]
     first, last = (payload[subjects[0]], payload[subjects[-1]]) if subjects else ({}, {})
-    number, name = _get(last, "number"), _get(last, "title") or _get(last, "name") or _get(last, "tag_name")
+    number = _get(last, "number")
+    name = _get(last, "title") or _get(last, "name") or _get(last, "tag_name")
     kind = event or next(iter(subjects), "star" if "starred_at" in payload else "event")
     action = _get(first, "conclusion") or _get(payload, "action")
     what = join((kind.replace("_", " "), action, number and f"#{number}", name, _get(payload, "ref")), " ")
     commits = payload["commits"] if isinstance(payload.get("commits"), list) else []
-    sender, repository = _get(payload.get("sender"), "login"), payload.get("repository")
+    sender = _get(payload.get("sender"), "login")
+    repository = payload.get("repository")
     messages = ("- " + _get(commit, "message").partition("\n")[0] for commit in commits)
     build = join((_get(first, "head_branch"), _get(first, "display_title")), ": ")
     text = join((build, sender and f"by {sender}", _get(first, "body"), join(messages), _get(payload, "zen")), "\n\n")

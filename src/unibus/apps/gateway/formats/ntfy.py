@@ -176,7 +176,8 @@ def apply_options(options: Mapping[str, str], base: Alert) -> Alert:
         raise InvalidInputError(
             "the option 'cache: no' is not supported, as every message is stored: use unibus signal ROOM TEXT"
         )
-    title, click = options.get("title"), options.get("click")
+    title = options.get("title")
+    click = options.get("click")
     notes: list[str] = []
     replaced_title = base.title if title else ""
     replaced_link = base.link if click else ""
@@ -271,7 +272,8 @@ def _parse_short_actions(text: str) -> list[dict[str, Any]]:
             raise InvalidInputError(f"over {MAX_ACTION_TERMS} terms")
         if index == 0:
             actions.append({})
-        action, quote = actions[-1], term["quote"]
+        action = actions[-1]
+        quote = term["quote"]
         value = term["quoted"].replace(f"\\{quote}", quote) if quote else term["bare"].strip()
         positional = ("action", "label", "value" if action.get("action") == "copy" else "url")
         key = term["key"] or (positional[index] if index < len(positional) else "")

@@ -53,7 +53,8 @@ def parse_object(body: bytes) -> dict[str, Any]:
         form = parse_form(body)
         payload = parse_json(form.pop("payload", ""))
     else:
-        form, payload = {}, parse_json(body)
+        form = {}
+        payload = parse_json(body)
     if not isinstance(payload, dict):
         raise InvalidInputError("invalid JSON: expected an object")
     return form | payload

@@ -134,7 +134,8 @@ class PublishRoutes:
     async def _publish_template(
         self, request: web.Request, token: Token, topic: str, options: dict[str, str]
     ) -> web.Response:
-        template, upload = options["template"].lower(), None
+        template = options["template"].lower()
+        upload = None
         if not (ntfy.is_true(template) or template in _TEMPLATES):
             raise InvalidInputError(f"unknown template {template!r:.40}: use {', '.join(_TEMPLATES)} or yes")
         if template in {"alertmanager", "grafana"}:

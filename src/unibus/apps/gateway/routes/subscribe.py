@@ -110,8 +110,10 @@ class SubscribeRoutes:
         return web.json_response({"success": True})
 
     async def _subscribe(self, request: web.Request, token: Token) -> web.StreamResponse:
-        topics, options = _authorize_topics(request, token), read_options(request)
-        follow, matches = not is_true(options.get("poll", "")), events.parse_filter(options)
+        topics = _authorize_topics(request, token)
+        options = read_options(request)
+        follow = not is_true(options.get("poll", ""))
+        matches = events.parse_filter(options)
         since = events.parse_since(
             request.headers.get(hdrs.LAST_EVENT_ID) or options.get("since") or ("none" if follow else "all")
         )
@@ -129,7 +131,8 @@ class SubscribeRoutes:
             return await self._stream_http(subscription)
 
     async def _stream_http(self, subscription: _Subscription) -> web.StreamResponse:
-        request, kind = subscription.request, subscription.request.match_info["format"]
+        request = subscription.request
+        kind = subscription.request.match_info["format"]
         content_type = f"{_CONTENT_TYPES[kind]}; charset=utf-8"
         response = web.StreamResponse(
             headers={"Content-Type": content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}

@@ -130,7 +130,8 @@ class PushSender:
             UnreachableError: The service did not accept the message.
         """
         url = self._check_endpoint(subscription.endpoint)
-        key, salt = ec.generate_private_key(ec.SECP256R1()), secrets.token_bytes(16)
+        key = ec.generate_private_key(ec.SECP256R1())
+        salt = secrets.token_bytes(16)
         body = encrypt(data, subscription.keys, key, salt)
         headers = {
             "Accept-Encoding": "identity",  # a refusal is never decompressed

@@ -385,7 +385,8 @@ class RoomFeed:
         """
         if len(self._sends) >= MAX_SENDS:
             raise UnreachableError("too many messages are waiting to be sent to this room: try again later")
-        sender, upload = self.room.idempotent_sender(), self.last_upload
+        sender = self.room.idempotent_sender()
+        upload = self.last_upload
 
         async def attempt() -> Position:
             if attempted:  # otherwise the id is new, and the first message need not wait for the room to be read

@@ -222,7 +222,8 @@ async def _search_audit_log(call: Call, params: _AuditFilter) -> AuditView:
         after = entries[-1].number
         for entry in entries:
             details = {name: _label(call, str(value)) for name, value in entry.details.items()}
-            signer, devices = details.pop("by", ""), details.pop("device", "")
+            signer = details.pop("by", "")
+            devices = details.pop("device", "")
             target = _label(call, entry.target or (entry.actor if devices else ""))
             view = AuditEntryView(
                 number=entry.number,

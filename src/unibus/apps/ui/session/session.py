@@ -190,7 +190,8 @@ class Session:
             with suppress(UnibusError):  # the Status page reports a damaged profile
                 self._has_gateway = not self.hosted and LocalGateway.find(client.id) is not None
             self.held_device_ids.add(client.devices.current.id)  # a first run or a recovery creates a device
-            self._client, self.error = client, None
+            self._client = client
+            self.error = None
             self.follow(*rooms)
             operations = [self._follow_events, self._probe, self._follow_invites, self._follow_room_problems]
             if not self.hosted:
@@ -340,7 +341,8 @@ class Session:
         for invite in [directory.invites[key] for key in pending if key in directory.invites]:
             rooms = pending[invite.id]
             while invite.state == "used" and rooms:
-                feed, handle = self.feeds.get(rooms[0]), str(invite.handle)
+                feed = self.feeds.get(rooms[0])
+                handle = str(invite.handle)
                 try:
                     if feed and handle not in feed.room.members:
                         await feed.room.add(handle)
@@ -471,7 +473,8 @@ class Session:
         return state
 
     def _view(self) -> StateView:
-        outage, due = self._outage(), self.local_outlet.refresh()
+        outage = self._outage()
+        due = self.local_outlet.refresh()
         state = StateView(
             phase="connecting" if self.account.profile else "setup",
             version=self._version,
@@ -488,7 +491,8 @@ class Session:
         if self._client is None:
             return state
         state.phase = "ready"
-        directory, user = self._client.admin.directory, self._client.user
+        directory = self._client.admin.directory
+        user = self._client.user
         local = self.describe_local_keys()
         url = shareable_url(self._client)
         problems = [{"title": notice.title, "body": notice.body} for notice in self.problems()]

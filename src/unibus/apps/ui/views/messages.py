@@ -184,7 +184,8 @@ def message_views(messages: list[Message], client: Client, local: LocalKeys) -> 
 def _message_view(
     message: Message, client: Client, local: LocalKeys, handles: set[str], *, literal: bool
 ) -> MessageView:
-    mine, incoming = message.sender_id == client.user_id, is_incoming(message, client.user_id)
+    mine = message.sender_id == client.user_id
+    incoming = is_incoming(message, client.user_id)
     alert = _alert_view(message)
     question = message.question
     if question and literal and len(question.text) > MAX_QUESTION_CHARS:

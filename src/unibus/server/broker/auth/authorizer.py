@@ -153,5 +153,6 @@ class LoginAuthorizer:
 
     def _register(self, attempt: LoginAttempt) -> RegisteredConnection:
         connection = self._registry.register(attempt.cid, self._claimed_user(attempt), self._monotonic())
-        connection.nkey, connection.certificate = attempt.nkey, attempt.certificate
+        connection.nkey = attempt.nkey
+        connection.certificate = attempt.certificate
         return connection

@@ -63,7 +63,8 @@ class CalloutCodec:
 
     def encode_approval(self, attempt: callout_protocol.LoginAttempt, permissions: Permissions) -> bytes:
         """Build the encrypted response that admits a connection."""
-        now, expires = int(self.clock()), None
+        now = int(self.clock())
+        expires = None
         if self.lease:
             expires = now + self.lease + int.from_bytes(self.random(2)) % (self.lease // 2 + 1)
         return self._encrypt(attempt, callout_protocol.build_approval(attempt, permissions, self.keys, now, expires))

@@ -120,7 +120,8 @@ def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: s
         raise InvalidInputError("callout request is from another server")
     if not _USER_NKEY.fullmatch(request.user_nkey):
         raise InvalidInputError("callout request has an invalid user_nkey")
-    client, connect = request.client_info, request.connect_opts
+    client = request.client_info
+    connect = request.connect_opts
     certificate, _, room_filter = connect.auth_token.partition(";")
     return LoginAttempt(
         server_id=server_id,

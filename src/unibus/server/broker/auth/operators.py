@@ -60,7 +60,8 @@ def validate_update(config: Mapping[str, object], data: bytes) -> dict[str, obje
     """
     new_config = _parse_object(data)
     new_config.pop("pedantic", None)  # a request option, not a stream setting
-    replicas, current_replicas = new_config.pop("num_replicas", None), config.get("num_replicas", 1)
+    replicas = new_config.pop("num_replicas", None)
+    current_replicas = config.get("num_replicas", 1)
     for name, value in new_config.items():
         if value is not None and _strip_defaults(value) != _strip_defaults(config.get(name)):
             raise OperatorRequestError(f"cannot change {name}: operators may change only the replica count")

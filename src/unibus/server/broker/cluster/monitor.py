@@ -28,7 +28,8 @@ from unibus.server.broker.system_connections import SystemConnections
 
 RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""
-_STATUS_INTERVAL, _IDLE_STATUS_INTERVAL = 1.0, 2.0
+_STATUS_INTERVAL = 1.0
+_IDLE_STATUS_INTERVAL = 2.0
 _IDLE_POLL_INTERVAL = 15.0
 _IDLE_AFTER = 10.0
 """Seconds for which the cluster must be healthy, and its messages and blobs unchanged, to count as idle."""
@@ -94,7 +95,8 @@ class ClusterMonitor:
         is_due = self._active.is_set() or time.monotonic() - self._polled_at >= _IDLE_POLL_INTERVAL
         if not is_due and server_state == self._last_server_state:
             return
-        self._polled_at, self._last_server_state = time.monotonic(), server_state
+        self._polled_at = time.monotonic()
+        self._last_server_state = server_state
         peers = view.parse_peers(await self._conns.request_server(f"{server_status.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
         reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
@@ -140,7 +142,8 @@ class ClusterMonitor:
 
     def _track_activity(self, state: object, *, healthy: bool) -> None:
         if not healthy or state != self._last_cluster_state:
-            self._changed_at, self._last_cluster_state = time.monotonic(), state
+            self._changed_at = time.monotonic()
+            self._last_cluster_state = state
             self._active.set()
         elif time.monotonic() - self._changed_at > _IDLE_AFTER:
             self._active.clear()

@@ -51,7 +51,8 @@ def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
 
 def find_quorum_problem(routes: NatsClusterStatus, peers: Sequence[RoutePeer], configured_size: int) -> str:
     """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
-    size, online = max(routes.size, configured_size), len(peers) + 1
+    size = max(routes.size, configured_size)
+    online = len(peers) + 1
     # An isolated leader takes seconds to step down, but its routes close sooner.
     if online < size // 2 + 1:
         return f"waiting for the cluster: {online} of {size} nodes"

@@ -136,7 +136,8 @@ async def watch_traffic(
             now = clock()
             for info in connections:
                 if entry := registry.get(info.cid):  # a closed connection was counted on disconnect
-                    entry.subscriptions, entry.published = info.subscriptions, info.in_msgs
+                    entry.subscriptions = info.subscriptions
+                    entry.published = info.in_msgs
                     traffic.count(info.cid, entry.user, TrafficCounters(info.in_msgs, info.in_bytes), now)
             for user in {
                 *traffic.users_over_limit(now),

@@ -93,7 +93,8 @@ async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer]
             page = _ListPage.model_validate(response)
         except ValidationError as error:
             raise BrokerUnavailableError("invalid CONSUMER.LIST response from nats-server") from error
-        entries, missing = page.consumers or [], page.missing or []
+        entries = page.consumers or []
+        missing = page.missing or []
         consumers += entries
         unresponsive |= {name for name in missing if DELIVERY_TOKEN.fullmatch(name)}
         offset += len(entries) + len(missing)

@@ -191,7 +191,8 @@ class ConsumerManager:
     async def _create_consumer(self, request: registry.DeliveryRequest) -> dict[str, object]:
         """Create the consumer, which pushes the room's frames to the reader, and return the response."""
         state = await rooms_stream.fetch_state(self._conns)
-        delivery, numbering = request.delivery, state.numbering
+        delivery = request.delivery
+        numbering = state.numbering
         last = numbering.end(state.last)
         # Starting beyond the end would skip the next frames to arrive.
         after = last if request.after is None else min(request.after, last)
@@ -230,7 +231,8 @@ class ConsumerManager:
 
     async def _seek(self, request: registry.DeliveryRequest, after: int, numbering: Numbering) -> tuple[int, int]:
         """Return the frame number to start after, and that of the room's last frame."""
-        conns, room = self._conns, request.delivery.room
+        conns = self._conns
+        room = request.delivery.room
         last = await seek.find_last(conns, room)
         if request.time is not None:
             after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
@@ -294,7 +296,8 @@ class ConsumerManager:
         consumer, from a new leader that has not caught up, and from a leader that proposed the deletion without a
         quorum.
         """
-        identity, token = self._identity, deletion.delivery.token
+        identity = self._identity
+        token = deletion.delivery.token
         leader = await fetch_leader(self._conns, identity.node) if identity else None
         deleted = await self._conns.js.with_timeout(DELETE_TIMEOUT).delete_consumer(subjects.STREAM, token)
         if not deleted and identity is not None:

@@ -51,7 +51,8 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     end = min(end, last)
     if end == 0:
         return 0
-    nearest, recent = max(0, end - rewind.frames), None
+    nearest = max(0, end - rewind.frames)
+    recent = None
     if rewind.frames <= MAX_MEASURED_FRAMES:
         # In a busy room, the frames just before `end` are enough. That saves the search, and reading older frames.
         recent = await _measure(conns, room, nearest, end, rewind.frames)

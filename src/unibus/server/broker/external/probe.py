@@ -26,7 +26,8 @@ class CalloutProbe:
     """One test of the server whose requests `codec` decodes."""
 
     def __init__(self, conns: SystemConnections, codec: CalloutCodec) -> None:
-        self._conns, self._codec = conns, codec
+        self._conns = conns
+        self._codec = codec
         self._rejected_nkeys: set[str] = set()
         self._decode_problem = ""
 

@@ -48,8 +48,11 @@ class ExternalNats:
         clock: Callable[[], float],
         random: Callable[[int], bytes],
     ) -> None:
-        self._options, self._external, self._log = options, external, log
-        self._clock, self._random = clock, random
+        self._options = options
+        self._external = external
+        self._log = log
+        self._clock = clock
+        self._random = random
         self._tls: ssl.SSLContext | None = None
         self._on_exit: Callable[[str], None] = lambda _reason: None
         self._watch_task: asyncio.Task[None] | None = None

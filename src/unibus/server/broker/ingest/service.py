@@ -106,7 +106,8 @@ class IngestService:
         await self._connections.subscribe(user, {frames: self._on_frame, control: self._on_control})
 
     async def _release_idle_users(self) -> None:
-        users, registry = self._connections.users, self._members.registry
+        users = self._connections.users
+        registry = self._members.registry
         while True:
             self._idle = {user for user in users if not registry.count_for(user)}
             await asyncio.sleep(IDLE_TIMEOUT)

@@ -76,7 +76,8 @@ class EmbeddedNats:
         await self._process.wait_listening(options.host, self.port)
 
     def _reserve_ports(self) -> None:
-        options, enter = self._options, self._reserved_ports.enter_context
+        options = self._options
+        enter = self._reserved_ports.enter_context
         self.port = enter(reserve_port(options.host, self.port, "--nats-bind"))
         if options.cluster is not None and options.cluster.port:
             enter(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))

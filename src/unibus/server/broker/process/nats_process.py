@@ -42,7 +42,8 @@ class NatsProcess:
         self._listening = False
         self._startup_error = ""
         self._draining = False
-        self._client_throttle, self._server_throttle = LogThrottle(), LogThrottle()
+        self._client_throttle = LogThrottle()
+        self._server_throttle = LogThrottle()
         self.exited: asyncio.Task[str] = asyncio.create_task(self._relay_log(), name="nats-server output")
 
     @classmethod

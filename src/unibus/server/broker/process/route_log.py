@@ -35,7 +35,8 @@ class RouteLog:
 
     def __init__(self, peers: Collection[str]) -> None:
         self._peers = frozenset(peers)
-        self._cause, self._rejected_at = "", 0.0
+        self._cause = ""
+        self._rejected_at = 0.0
 
     def feed(self, line: str, now: float) -> None:
         """Inspect a log line without its prefix. `now` is in seconds of a monotonic clock."""
@@ -44,7 +45,8 @@ class RouteLog:
             return
         for pattern, cause in _CAUSES:
             if pattern.match(match[2]):
-                self._cause, self._rejected_at = f"nats-server's log suggests that {cause}", now
+                self._cause = f"nats-server's log suggests that {cause}"
+                self._rejected_at = now
 
     def hint(self, now: float) -> str:
         """Return why routes are rejected and what to do, or "" if none was rejected recently."""

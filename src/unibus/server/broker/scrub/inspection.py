@@ -215,7 +215,8 @@ class _Replica:
 
     async def scan(self, end: int) -> tuple[SequenceSet, int]:
         """Return the readable sequences up to `end`, and how many messages the server counts but cannot read."""
-        readable, delivered = SequenceSet(), 0
+        readable = SequenceSet()
+        delivered = 0
         before = await self.fetch_counters()
         if not before.messages:
             return readable, 0
@@ -255,7 +256,8 @@ class _Replica:
     async def _request_batch(self, consumer: str) -> tuple[list[Msg], str | None]:
         """Return the next messages, and the status that ended the batch unless it is full."""
         # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
-        client, batch = self.conns.core, list[Msg]()
+        client = self.conns.core
+        batch = list[Msg]()
         status: asyncio.Future[str | None] = asyncio.Future()
 
         async def collect(message: Msg) -> None:
@@ -278,7 +280,8 @@ class _Replica:
     @contextlib.asynccontextmanager
     async def _consumer(self) -> AsyncIterator[str]:
         """Create a consumer on this server. JetStream picks a replica at random, so retry until it picks this one."""
-        js, stream = self.conns.js, self.stream.name
+        js = self.conns.js
+        stream = self.stream.name
         for _ in range(_PLACEMENT_ATTEMPTS):
             name = f"scrub-{secrets.token_hex(6)}"
             config = ConsumerConfig(

@@ -38,7 +38,8 @@ _SCRUB_SUBJECT = "unibus.scrub.now.{}"
 _STATUS_TIMEOUT = 1.0
 _POLL_INTERVAL = 1.0
 _MEMBERSHIP_INTERVAL = 5.0
-_IDLE_POLL_DELAY, _IDLE_MEMBERSHIP_DELAY = 4.0, 60.0
+_IDLE_POLL_DELAY = 4.0
+_IDLE_MEMBERSHIP_DELAY = 60.0
 _MIN_RETRY_DELAY = 0.25
 _RETRY_DELAY_FRACTION = 0.1
 """Unfinished work is retried after this fraction of the time for which it has been unfinished."""
@@ -211,14 +212,17 @@ class Scrubber:
 
     async def _scrub_periodically(self) -> None:
         now = time.monotonic
-        pending, next_scrub = set[str](), now()
+        pending = set[str]()
+        next_scrub = now()
         while True:
             if self._wake.is_set() or now() >= next_scrub:
-                pending, next_scrub = set(CONTENTS), now() + self._interval
+                pending = set(CONTENTS)
+                next_scrub = now() + self._interval
                 self._wake.clear()
             pending = {name for name in CONTENTS if name in pending and not await self._scrub(name)}
             if await self._rebuild_if_damaged():
-                pending, self._unfinished_since = set(CONTENTS), None
+                pending = set(CONTENTS)
+                self._unfinished_since = None
             delay = next_scrub - now()
             self._unfinished_since = (self._unfinished_since or now()) if pending else None
             if self._unfinished_since is not None:
@@ -253,7 +257,8 @@ class Scrubber:
         return True
 
     async def _scrub_replica(self, stream: StreamPlacement) -> bool:
-        name, previous = stream.name, self._state(stream.name)
+        name = stream.name
+        previous = self._state(stream.name)
         if previous == "rebuilding" and stream.cluster.desired is not None:
             return False
         result = await inspect(self._conns, stream, self._server)
@@ -261,7 +266,8 @@ class Scrubber:
             # Stop reads at once, but raise the alarm only if a second reading agrees.
             self._set_state(name, "unverified")
             if name == STREAM:
-                self._loss_detector.replica_suspect, self._local_report.matches_reachable = True, False
+                self._loss_detector.replica_suspect = True
+                self._local_report.matches_reachable = False
             result = await inspect(self._conns, stream, self._server)
         if name == RECORDS_STREAM and (result.lost or result.intact):
             self.records_damaged = bool(result.lost and stream.cluster.replicas)
@@ -270,7 +276,8 @@ class Scrubber:
             await self._isolate(stream)
             return not stream.cluster.replicas
         if name == STREAM and (result.intact or await self._is_vouched_for(stream, result)):
-            self._loss_detector.replica_suspect, self._local_report.matches_reachable = False, True
+            self._loss_detector.replica_suspect = False
+            self._local_report.matches_reachable = True
         if result.intact:
             self._set_state(name, "intact")
         elif self._state(name) in {None, "unverified"}:  # an earlier verdict stands
@@ -349,7 +356,8 @@ class Scrubber:
         return self._local_report.replicas[name].state if name in self._local_report.replicas else None
 
     def _set_state(self, name: str, state: ReplicaState, detail: str = "") -> None:
-        previous, status = self._state(name), _status(name, self._server, state, detail)
+        previous = self._state(name)
+        status = _status(name, self._server, state, detail)
         self._local_report.replicas[name] = status
         if state != previous and (status.damaged or previous in {"damaged", "rebuilding"}):
             log = self._log.error if state == "damaged" else self._log.info

@@ -60,8 +60,10 @@ class NatsSession:
 
     async def accept_logins(self) -> None:
         """Start the auth callout. Revocations must be able to reach this session before this is called."""
-        context, members = self.context, self.members
-        options, monotonic = context.options, context.monotonic
+        context = self.context
+        members = self.members
+        options = context.options
+        monotonic = context.monotonic
         logins = LoginLog(context.log, context.hooks.on_login, monotonic)
         authorizer = LoginAuthorizer(
             options,
@@ -121,10 +123,12 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     Raises:
         BrokerUnavailableError: The server cannot be reached or is unsuitable.
     """
-    options, log = context.options, context.log
+    options = context.options
+    log = context.log
     endpoint = await context.server.wait_ready()
     monitor = await _connect(context, scope, endpoint)
-    conns, status = monitor.conns, monitor.status
+    conns = monitor.conns
+    status = monitor.status
     ingest_connections = IngestConnections(endpoint, context.keys, log)
     scope.on_close(ingest_connections.close)
 
@@ -172,7 +176,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
 
 async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsAddress) -> NatsMonitor:
     """Open the system connections, check that the server is suitable, and set up the message stream."""
-    options, log = context.options, context.log
+    options = context.options
+    log = context.log
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
     scope.adopt(conns)
     status = await fetch_status(conns, endpoint.name)
@@ -211,7 +216,9 @@ def _start_enforcement(
     context: SessionContext, scope: SessionScope, monitor: NatsMonitor, members: MemberConnections
 ) -> MessageQuota | None:
     """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
-    conns, server_id, log = monitor.conns, monitor.status.server_id, context.log
+    conns = monitor.conns
+    server_id = monitor.status.server_id
+    log = context.log
     if context.options.mode is not BusAuth.ENFORCE:
         return None
     rate_watch = watch_traffic(

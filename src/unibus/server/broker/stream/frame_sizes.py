@@ -63,7 +63,8 @@ async def count_after(conns: SystemConnections, room: str, after: int) -> int:
 
 async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames: int) -> tuple[int, int]:
     """Find a sequence whose `count` is 1 to `MAX_OVERSHOOT` times `frames`, or else 0. Return it and its count."""
-    low, high = max(0, end - frames), end
+    low = max(0, end - frames)
+    high = end
     while (total := await count(low)) < frames and low > 0:
         low, high = max(0, end - (end - low) * _SPAN_GROWTH), low
     while total > MAX_OVERSHOOT * frames and high - low > 1:
@@ -71,7 +72,8 @@ async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames:
         if (middle_total := await count(middle)) < frames:
             high = middle
         else:
-            low, total = middle, middle_total
+            low = middle
+            total = middle_total
     return low, total
 
 
@@ -113,7 +115,8 @@ async def fetch_frames(
     One request asks for all of them, because on a busy server each round trip waits behind the pending writes.
     """
     frames: list[FrameSize] = []
-    loop, subject = asyncio.get_running_loop(), f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}"
+    loop = asyncio.get_running_loop()
+    subject = f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}"
     deadline = loop.time() + time_limit
     async with asyncio.timeout(_IDLE_TIMEOUT) as idle:
         while len(frames) < count:

@@ -115,7 +115,8 @@ class StreamLimits:
 
     async def refresh(self) -> Sizes:
         """Read the usage and return the limits. The stream's leader also updates `max_bytes` if it differs."""
-        messages, blobs = await self._conns.js.stream_info(STREAM), await self._conns.js.stream_info(BLOBS_STREAM)
+        messages = await self._conns.js.stream_info(STREAM)
+        blobs = await self._conns.js.stream_info(BLOBS_STREAM)
         if messages is None:
             raise BrokerUnavailableError(f"the message stream {STREAM} does not exist yet: try again")
         self.used = Sizes(messages.state.bytes, blobs.state.bytes if blobs else 0)

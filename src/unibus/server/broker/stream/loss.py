@@ -173,9 +173,11 @@ class LossDetector:
             before = self._checkpoint.model_copy(update={"messages": None}) if self._clustered else self._checkpoint
             state = await rooms_stream.fetch_state(conns)
             self._numbering, checkpoint = state.numbering, next_checkpoint(before, state)
-            last_intact, new_loss = state.last, _describe_loss(before, state)
+            last_intact = state.last
+            new_loss = _describe_loss(before, state)
             if self._truncated_at is not None:
-                last_intact, new_loss = min(last_intact, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
+                last_intact = min(last_intact, self._truncated_at)
+                new_loss = f"{_LOST}: {_TRUNCATED}"
                 checkpoint = checkpoint.model_copy(update={"lost": new_loss})
             starts_over = self._superseded and state.numbering.end(state.last) == 0
             if (new_loss or starts_over) and not replicated:

@@ -65,7 +65,8 @@ class RoomUsage:
 
     def add(self, frames: Iterable[FrameSize]) -> "RoomUsage":
         """Return the usage with newer frames added."""
-        segments, last = list(self.segments), self.last
+        segments = list(self.segments)
+        last = self.last
         for last, size in frames:
             if segments and (newest := segments[-1]).frames < SEGMENT_FRAMES and newest.size < SEGMENT_BYTES:
                 segments[-1] = Segment(newest.first, last, newest.frames + 1, newest.size + size)
@@ -95,7 +96,8 @@ class RoomUsage:
 
         `frames` is a new scan from the start of `boundary`. If it is incomplete, the segment is kept for another try.
         """
-        later, end = self.after(boundary.last).segments, boundary.first - 1
+        later = self.after(boundary.last).segments
+        end = boundary.first - 1
         frames = [frame for frame in frames if boundary.first <= frame.sequence <= boundary.last]
         if not frames or frames[-1].sequence != boundary.last:
             return self.after(end), end
@@ -145,7 +147,8 @@ class RetentionEnforcer:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
 
     async def _limit_size(self, room: str, max_bytes: int, expired: int) -> bool:
-        usage, started_at = (await self._recount_erased(room)).after(expired), time.monotonic()
+        usage = (await self._recount_erased(room)).after(expired)
+        started_at = time.monotonic()
         frames = await scan_frames_after(self._conns, room, usage.last, _SCAN_SECONDS)
         unfinished = len(frames) == MAX_SCAN_FRAMES or (bool(frames) and time.monotonic() - started_at > _SCAN_SECONDS)
         self._usage[room] = usage = usage.add(frames)
@@ -158,7 +161,8 @@ class RetentionEnforcer:
         return unfinished
 
     async def _recount_erased(self, room: str) -> RoomUsage:
-        usage, erased = self._usage.setdefault(room, RoomUsage()), set(self._erased.get(room, ()))
+        usage = self._usage.setdefault(room, RoomUsage())
+        erased = set(self._erased.get(room, ()))
         for segment in usage.segments:
             if any(segment.first <= sequence <= segment.last for sequence in erased):
                 frames = await scan_frames_after(self._conns, room, segment.first - 1, limit=segment.frames)
@@ -170,7 +174,8 @@ class RetentionEnforcer:
 
     async def _skip_backlog(self, room: str, usage: RoomUsage, max_bytes: int) -> RoomUsage:
         """Skip the frames that cannot fit however small they are, so that senders cannot outrun the scan."""
-        max_frames, count = max_bytes // FRAME_OVERHEAD + 1, partial(count_after, self._conns, room)
+        max_frames = max_bytes // FRAME_OVERHEAD + 1
+        count = partial(count_after, self._conns, room)
         if await count(usage.last) <= MAX_OVERSHOOT * max_frames:
             return usage
         start, _ = await search_start(count, (await rooms_stream.fetch_state(self._conns)).last, max_frames)

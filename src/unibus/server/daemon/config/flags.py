@@ -321,7 +321,8 @@ def check_environment(context: click.Context) -> list[str]:
     if os.environ.get("UNIBUS_DOMAIN"):
         warnings.append("UNIBUS_DOMAIN has no effect on a node alone: for a whole server, run unibus serve")
     for option in context.command.params:
-        name, text = option.name or "", os.environ.get(str(option.envvar))
+        name = option.name or ""
+        text = os.environ.get(str(option.envvar))
         if text and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             value = context.params[name]
             if text != (" ".join(value) if isinstance(value, tuple) else str(value)):

@@ -227,7 +227,9 @@ def _limits(flags: LimitFlags) -> HttpLimits:
 
 
 def _tls(flags: Flags) -> TlsFiles | None:
-    chain, key, ca = flags.tls_cert, flags.tls_key, flags.tls_client_ca
+    chain = flags.tls_cert
+    key = flags.tls_key
+    ca = flags.tls_client_ca
     if flags.tls is not None:
         if chain is not None or key is not None:
             raise StartupError(

@@ -49,7 +49,8 @@ def ensure_certificate(data_dir: Path, extra_hosts: Iterable[str], now: float) -
     Raises:
         StartupError: The files cannot be read or written, or the CA is invalid.
     """
-    path, hosts = auto_files(data_dir, None).chain, _parse_hosts([*_local_hosts(), *extra_hosts])
+    path = auto_files(data_dir, None).chain
+    hosts = _parse_hosts([*_local_hosts(), *extra_hosts])
     try:
         ca = _load_or_create_ca(data_dir)
         if path.exists() and _is_current(path.read_bytes(), ca.certificate, hosts, now):

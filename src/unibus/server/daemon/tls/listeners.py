@@ -50,7 +50,10 @@ class ListenerCertificates:
         clock: Callable[[], float],
         random: Callable[[int], bytes],
     ) -> None:
-        self._files, self._log, self._clock, self._random = files, log, clock, random
+        self._files = files
+        self._log = log
+        self._clock = clock
+        self._random = random
         self._pair_fd = self._ca_fd = self._client_pair_fd = -1
         self._probe_result: tuple[str, int] | None = None
         self._reload_error = ""

@@ -41,7 +41,10 @@ class RouteCertificates:
         *,
         clock: Callable[[], float],
     ) -> None:
-        self._files, self._listener_files, self._log, self._clock = files, listener_files, log, clock
+        self._files = files
+        self._listener_files = listener_files
+        self._log = log
+        self._clock = clock
         self._pair_fd = self._ca_fd = -1
         self.reload_error = ""
         """Why the last reload failed, or an empty string."""

@@ -64,7 +64,8 @@ async def connect_nats(call: Call) -> web.StreamResponse:
 
 def _check_origin(request: web.Request) -> None:
     """Keep other sites from using a browser's client certificate or its place in the network."""
-    origin, public_url = request.headers.get(hdrs.ORIGIN), request.get(PUBLIC_URL)
+    origin = request.headers.get(hdrs.ORIGIN)
+    public_url = request.get(PUBLIC_URL)
     allowed = {None, f"http://{request.host}", f"https://{request.host}", public_url and str(URL(public_url).origin())}
     if origin not in allowed:
         raise ForbiddenError("cross-origin WebSocket connections are not allowed")
@@ -101,7 +102,8 @@ class _Relay:
                 await self._socket.send_bytes(data)
 
     async def _to_broker(self) -> None:
-        writer, count = self._broker.writer, 0
+        writer = self._broker.writer
+        count = 0
         idle_limit = TokenBucket(IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST)
         async for message in self._socket:
             count += 1

@@ -8,7 +8,9 @@ from collections import OrderedDict
 
 from unibus._util.rate_limit import TokenBucket
 
-ACTOR_BURST, ALL_USERS_BURST, UNKNOWN_CLIENTS_BURST = 60, 600, 120
+ACTOR_BURST = 60
+ALL_USERS_BURST = 600
+UNKNOWN_CLIENTS_BURST = 120
 REFILL_INTERVAL = 3600.0
 """Seconds to refill a budget. This caps daily disk use at about 1 MB for unknown clients and 5 MB for users."""
 MAX_ACTORS = 4096  # the least recently seen is evicted first

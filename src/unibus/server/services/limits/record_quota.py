@@ -23,7 +23,9 @@ from unibus.server.services.limits.reserve import CLEANUP, ORDINARY, fraction_to
 ALLOWANCE = 0.2  # of each daily limit
 CEILING = 2  # times a limit on bytes, up to which self-provoked repairs and deletions go on
 RECORD_OVERHEAD = 1024  # bytes, for a record's audit entry and index entries
-_RECORDS, _BYTES, _DIRECTORY = "--record-quota-count", "--record-quota-size", "--directory-quota-size"
+_RECORDS = "--record-quota-count"
+_BYTES = "--record-quota-size"
+_DIRECTORY = "--directory-quota-size"
 _MAX_DEFAULT_DAILY_BYTES = 512 << 20
 _STILL_WORKS = "Removing members and revoking still work"
 

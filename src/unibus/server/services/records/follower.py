@@ -149,7 +149,8 @@ class RecordFollower:
 
     async def _compute_actions(self, name: str, position: int, raw: bytes) -> Sequence[Action]:
         """Return a record's actions. After a raised level there are none, as that record has closed the log."""
-        directory, room = self._cache.directory, name.removeprefix(ROOM_PREFIX)
+        directory = self._cache.directory
+        room = name.removeprefix(ROOM_PREFIX)
         if name == DIRECTORY:
             return () if _is_beyond(directory, position) else directory_actions(read_record(raw), directory)
         try:

@@ -477,7 +477,8 @@ def _audit_target(record: Record) -> str | None:
 
 def _audit_devices(record: Record, directory: Directory) -> dict[str, str | None]:
     """Name the devices that a valid record adds or revokes, and the one that signed it if its user has had several."""
-    body, signer = record.body, directory.devices.get(record.device)
+    body = record.body
+    signer = directory.devices.get(record.device)
     details = {"by": signer.name if signer and signer.sealing else None}
     if isinstance(body, DeviceAdd | RecoveryReplace):
         details["device"] = getattr(body, "name", None) or RECOVERY_NAME

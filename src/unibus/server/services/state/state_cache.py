@@ -109,7 +109,8 @@ class StateCache:
             self._migration_log_loaded, self._migration = await last_migration(self._store)
             if self._migration_log_loaded == before:  # otherwise this may have read a partly migrated directory
                 break
-        self._loaded, self.directory_damage = True, None
+        self._loaded = True
+        self.directory_damage = None
 
     @property
     def migrating(self) -> bool:

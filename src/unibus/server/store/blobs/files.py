@@ -185,7 +185,8 @@ class FileBlobStore:
             active.check_generation(generation)
             if prefix_digest is not None and b64u(hasher.digest()) != prefix_digest:
                 raise DigestMismatchError(PART_DIGEST_MISMATCH)
-            active.written, active.hasher = position, hasher
+            active.written = position
+            active.hasher = hasher
         return position
 
     async def _write_blocks(

@@ -236,13 +236,15 @@ def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher
         while view:
             written = os.pwrite(descriptor, view, position)
             hasher.update(view[:written])
-            view, position = view[written:], position + written
+            view = view[written:]
+            position = position + written
     return position
 
 
 def hash_data(descriptor: int, size: int) -> Hasher:
     """Return the SHA-256 state of a file's first `size` bytes."""
-    hasher, position = sha256(), 0
+    hasher = sha256()
+    position = 0
     while position < size:
         block = os.pread(descriptor, min(BLOCK_BYTES, size - position), position)
         if not block:

@@ -191,7 +191,8 @@ class KvStore:
 
     async def status(self) -> StoreStatus:
         self._require_open()
-        info, moving = None, False
+        info = None
+        moving = False
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
             info, moving = await self._node.bucket.info(_STATUS_TIMEOUT)
         durable = self._node.server.durable

@@ -153,7 +153,8 @@ def _join(fields: Iterable[bytes]) -> bytes:
 
 
 def _fields(body: bytes) -> Iterator[bytes]:
-    end, length = 0, len(body)
+    end = 0
+    length = len(body)
     while end < length:
         start = end + 4
         end = start + int.from_bytes(body[end:start], "big")

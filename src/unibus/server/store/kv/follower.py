@@ -105,7 +105,8 @@ class BucketFollower:
         sequence = await self._verify_checkpoint()
         if replay_until:
             self._progress.invalidate()
-            self._replay_until, sequence = replay_until, 0
+            self._replay_until = replay_until
+            sequence = 0
         self._progress.restart(sequence)
 
     async def _verify_checkpoint(self) -> int:
@@ -127,7 +128,8 @@ class BucketFollower:
         while (message := await self._bucket.next_from_leader(sequence, "node.*")) is not None:
             if message.key in messages and messages[message.key].sequence > until:
                 break
-            messages[message.key], sequence = message, message.sequence
+            messages[message.key] = message
+            sequence = message.sequence
         self._roster.load(messages.values())
 
     def on_message(self, message: StreamMessage) -> None:

@@ -130,7 +130,8 @@ class KvNode:
         Raises:
             StreamReplacedError: The stream's sequence went backwards.
         """
-        started_at, before = self._now(), self.progress.applied
+        started_at = self._now()
+        before = self.progress.applied
         sequence = await self.bucket.put(self._key, self._heartbeat())
         if sequence <= before:
             raise StreamReplacedError(REPLACED)
@@ -175,7 +176,8 @@ class KvNode:
             await nats_compat.close(client)
 
     async def _run(self) -> None:
-        attempts, last_logged = 0, ""
+        attempts = 0
+        last_logged = ""
         while not self._closing:  # nats-py swallows cancellations while it closes
             started_at = self._now()
             self._needs_replay |= self.server.records_damaged
@@ -236,7 +238,8 @@ class KvNode:
 
         await bucket.answer_polls(self._key, answer)
         self._write_due.set()
-        self._bucket, self._follower = bucket, follower
+        self._bucket = bucket
+        self._follower = follower
         self._error = _lag_error(_CATCHING_UP)
         await wait_first(
             asyncio.create_task(wait_feed(), name="kv feed"),
@@ -249,7 +252,8 @@ class KvNode:
     async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:
             if self.server.records_damaged:
-                self._needs_replay, replaying = True, False
+                self._needs_replay = True
+                replaying = False
             elif replaying:
                 replaying = self._needs_replay = not self.progress.is_current(self._now())
             elif self._needs_replay:
@@ -264,7 +268,8 @@ class KvNode:
 
     async def _poll(self, bucket: RecordBucket, stream: str) -> bool:
         """Send a heartbeat to every node, and return whether they and the leader all end where this replica does."""
-        keys, heartbeat = [node_key(name) for name in self.roster.heartbeats()], self._heartbeat()
+        keys = [node_key(name) for name in self.roster.heartbeats()]
+        heartbeat = self._heartbeat()
         applied = self.progress.applied
         requests = [bucket.next_from_leader(applied, ">"), *(bucket.poll(key, self._key, heartbeat) for key in keys)]
         try:
@@ -282,7 +287,8 @@ class KvNode:
             try:
                 sequence = await self.send_heartbeat()
                 self._write_due.clear()
-                self._error, failing_since = _lag_error(_CATCHING_UP), None
+                self._error = _lag_error(_CATCHING_UP)
+                failing_since = None
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(HEARTBEAT_INTERVAL):
                         await self.wait_applied(sequence)

@@ -147,7 +147,8 @@ class ObjectBlobStore:
         A partial chunk stays buffered if the sender pauses. Otherwise, a sender could force a sync on every replica for
         each byte.
         """
-        rest, final = b"", False
+        rest = b""
+        final = False
 
         async def send(pieces: list[bytes]) -> None:
             nonlocal state, rest
@@ -177,7 +178,8 @@ class ObjectBlobStore:
                 fence = await self._save_state(replace(current, phase=UploadPhase.RECEIVING), sequence)
                 break
         if current.phase is UploadPhase.RECEIVING:
-            chunks, cursor = self._subjects.chunks(current.nuid), current.last_sequence
+            chunks = self._subjects.chunks(current.nuid)
+            cursor = current.last_sequence
             # Chunks after the fence may belong to a newer sender.
             while (message := await self._bucket.next(chunks, cursor + 1)) is not None and message.sequence < fence:
                 await self._bucket.delete(message.sequence)
@@ -190,7 +192,8 @@ class ObjectBlobStore:
             error = QuotaExceededError if state.upload.received else StorageUnavailableError
             raise error("the bus has no disk space for blobs: free some space and try again")
         upload = state.upload
-        subject, guard = self._subjects.chunks(state.nuid), self._subjects.upload(upload.key)
+        subject = self._subjects.chunks(state.nuid)
+        guard = self._subjects.upload(upload.key)
         writes = chunk_writes(batch, upload.received, subject, guard, fence)
         last = await self._write(state, fence, *writes)
         return replace(
@@ -224,7 +227,8 @@ class ObjectBlobStore:
 
     async def _publish(self, blob_object: BlobObject, state: UploadState, sequence: int, meta_sequence: int) -> None:
         """Atomically turn the upload into a blob."""
-        blob_key, subjects = blob_object.info.key, self._subjects
+        blob_key = blob_object.info.key
+        subjects = self._subjects
         upload_subject, index_subject = (
             subjects.upload(state.upload.key),
             subjects.index_entry(blob_key.scope, blob_key.blob),
@@ -252,7 +256,8 @@ class ObjectBlobStore:
 
     async def _hash(self, state: UploadState) -> Hasher:
         """Hash all committed bytes, reading back those not covered by the cache."""
-        key, subject = state.upload.key, self._subjects.chunks(state.nuid)
+        key = state.upload.key
+        subject = self._subjects.chunks(state.nuid)
 
         async def exists() -> bool:
             current, _ = await self._load_upload(key)

@@ -196,7 +196,8 @@ class BlobObject:
 
     def encode(self, bucket: str) -> bytes:
         """Serialize as ADR-20 object metadata, with the padded base64 that stock clients expect."""
-        key, mtime = self.info.key, datetime.fromtimestamp(self.info.stored_at, UTC)
+        key = self.info.key
+        mtime = datetime.fromtimestamp(self.info.stored_at, UTC)
         digest = base64.urlsafe_b64encode(unb64u(key.blob)).decode()
         fields = {
             "name": f"{key.scope}/{key.blob}",

@@ -36,7 +36,9 @@ async def read_chunks(
     if start >= stop:
         return
     loop = asyncio.get_running_loop()
-    position, sequence, deadline = start, sequence_before(seek_index, start), loop.time() + REQUEST_TIMEOUT
+    position = start
+    sequence = sequence_before(seek_index, start)
+    deadline = loop.time() + REQUEST_TIMEOUT
     prefetch = asyncio.create_task(bucket.fetch_batch(subject, sequence, batch_bytes))
     try:
         while True:

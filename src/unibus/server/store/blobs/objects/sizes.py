@@ -38,10 +38,12 @@ class SizeCache:
         subjects = self._subjects.all(kind)
         cache, sequence = self._cache.get(kind, ({}, 0))
         while cache and (message := await self._bucket.next(subjects, sequence + 1)) is not None:
-            cache[message.subject], sequence = _parse_size(kind, message), message.sequence
+            cache[message.subject] = _parse_size(kind, message)
+            sequence = message.sequence
         listing = await self._bucket.list_subjects(subjects, barrier)
         if not cache or listing.last < sequence:  # first read, or the bucket was replaced
-            cache, sequence = {}, barrier
+            cache = {}
+            sequence = barrier
         sizes = {name: cache[name] for name in listing.counts if name in cache}
         for latest in await fetch_all(self._bucket.last, listing.counts.keys() - sizes.keys()):
             if latest is not None:

@@ -22,7 +22,7 @@ import unibus
 from tests.frozen import scenario
 from tests.frozen.scenario import Home
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from unibus.cli.main import group
 from unibus.cli.service.restore import prepare, restore_files
 from unibus.ops.backups import archive

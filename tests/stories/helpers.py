@@ -16,7 +16,8 @@ from tests.support.bus import RunningBus
 from tests.support.cli import COMMAND_TIMEOUT, CliUser, CommandResult
 from tests.support.cli_devices import history, succeed
 from tests.support.phones import PAGE
-from tests.support.server import send_request, wait_until
+from tests.support.polling import wait_until
+from tests.support.server import send_request
 from unibus.deploy.ports import free_ports
 
 

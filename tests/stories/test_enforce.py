@@ -11,7 +11,8 @@ import unibus
 from tests.stories.helpers import load_profile
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
-from tests.support.server import send_request, wait_until
+from tests.support.polling import wait_until
+from tests.support.server import send_request
 from unibus.client._config.identity_file import load_identity
 
 TIMEOUT = 30  # seconds

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.stories.helpers import create_admin, create_room, get_health, wait_healthy
 from tests.support.bus import RunningBus, run_bus
-from tests.support.server import wait_until
+from tests.support.polling import wait_until
 
 
 def test_healthy_node_reports_its_posture(bus: RunningBus) -> None:

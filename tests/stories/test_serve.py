@@ -18,9 +18,10 @@ from tests.stories.helpers import create_room, invite, open_browser, redeem, wai
 from tests.support.cli import CliUser
 from tests.support.cli_devices import succeed
 from tests.support.phones import ORIGIN, subscribe
+from tests.support.polling import wait_until
 from tests.support.processes import all_exited
 from tests.support.push_service import run_push_service
-from tests.support.server import Server, send_request, wait_until
+from tests.support.server import Server, send_request
 from tests.support.ui import call
 
 pytestmark = pytest.mark.timeout(300)

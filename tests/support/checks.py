@@ -11,9 +11,9 @@ from types import SimpleNamespace
 import pytest
 from yarl import URL
 
-from tests.support.broker.harness import eventually
 from tests.support.clients import TIMEOUT
 from tests.support.gateway import AppBus
+from tests.support.polling import eventually
 from unibus import AlertState, Client, Message, Profile, Room
 from unibus.apps._sources.management import LocalGateway, SourceReport
 from unibus.apps._sources.schedule import Schedule

@@ -8,8 +8,9 @@ from typing import Any
 from yarl import URL
 
 from tests.support.phones import pair_with_server
+from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber
-from tests.support.server import Server, wait_until
+from tests.support.server import Server
 
 PAGE_TIMEOUT = 300.0  # seconds
 

@@ -1,10 +1,11 @@
 """Find, kill and pause nats-server processes, using /proc."""
 
-import asyncio
 import os
 import signal
 import time
 from pathlib import Path
+
+from tests.support.polling import eventually
 
 TIMEOUT = 30.0  # seconds
 
@@ -38,9 +39,7 @@ def freeze(pid: int) -> None:
 
 async def wait_nats_server_exit(data_dir: Path) -> None:
     """Wait until no nats-server uses `data_dir`."""
-    async with asyncio.timeout(TIMEOUT):
-        while nats_server_pids(data_dir):  # noqa: ASYNC110 - cannot wait() for another process's child
-            await asyncio.sleep(0.01)
+    await eventually(lambda: not nats_server_pids(data_dir))
 
 
 def all_exited(base: Path) -> bool:

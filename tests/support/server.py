@@ -3,8 +3,7 @@
 import json
 import os
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, fields
 from http.client import HTTPConnection, HTTPException, HTTPMessage
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cli import CliUser
+from tests.support.polling import wait_until
 from unibus._machine.server_layout import PORTS_VARIABLE, ServerLayout, ServerPorts
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
@@ -38,13 +38,6 @@ def send_request(port: int, method: str, target: str, body: str | None = None, *
         connection.request(method, target, body, {name.replace("_", "-"): value for name, value in headers.items()})
         response = connection.getresponse()
         return Reply(response.status, response.headers, response.read())
-
-
-def wait_until(predicate: Callable[[], object], describe: Callable[[], object] = lambda: "timeout") -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not predicate():
-        assert time.monotonic() < deadline, describe()
-        time.sleep(0.1)
 
 
 def free_server_ports() -> ServerPorts:

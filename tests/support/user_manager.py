@@ -7,25 +7,17 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
 from tests.support.cgroups import cgroup_root, remove_cgroup
+from tests.support.polling import wait_until
 
 USER, UID = "tester", 4250
 TIMEOUT = 30.0
 HOST_ADDRESS = "10.250.0.1"
 PYTHON = Path(sys.executable).resolve()
 _SCRIPT = Path(__file__).with_name("user-manager.sh")
-
-
-def wait_until(predicate: Callable[[], bool], description: str, timeout: float = TIMEOUT) -> None:
-    """Poll until `predicate` is true."""
-    deadline = time.monotonic() + timeout
-    while not predicate():
-        assert time.monotonic() < deadline, f"timed out waiting for {description}"
-        time.sleep(0.05)
 
 
 class UserManager:

@@ -18,8 +18,8 @@ from playwright.async_api import Page, expect
 from tests.support.browser import launch_chromium
 from tests.support.cli import CliUser
 from tests.support.paths import ROOT
+from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber, run_push_service
-from tests.support.server import wait_until
 from tests.system.platforms.docker import run
 from tests.system.ui.pages import press, see, visit
 from tests.system.ui.test_first_run import Visitors

@@ -12,10 +12,10 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.support.broker.cluster import wait_until
 from tests.support.builders import first_identity, identity
 from tests.support.gateway import AppBus, run_app_bus, run_gateway
 from tests.support.phones import Interface, ReminderClock, serve_phones, subscribe
+from tests.support.polling import eventually
 from tests.support.push_service import run_push_service
 from tests.support.ui import account_of
 from tests.support.users import add_moved_user
@@ -94,7 +94,7 @@ async def test_an_alert_pages_for_news_and_only_for_news(
         async with AsyncExitStack() as stack:
             sessions.clear()
             yield [await stack.enter_async_context(serve_phones(Account(item), service.url)) for item in profiles]
-            await wait_until(lambda: all(session.feeds[ops.id].state.complete for session in sessions))
+            await eventually(lambda: all(session.feeds[ops.id].state.complete for session in sessions))
             marker = await ops.send("end of step", headers={"title": "marker"})
             assert [(await phone.receive())["title"] for phone in phones] == ["marker"] * len(phones)
             await ops.delete_message((await ops.frame_messages(marker))[0])
@@ -146,14 +146,14 @@ async def test_an_alert_pages_for_news_and_only_for_news(
             await acknowledge()
         clock.minutes = 15
         async with interfaces():
-            await wait_until(lambda: count_waiting() == [1, 1])  # still open, but nobody is reminded
+            await eventually(lambda: count_waiting() == [1, 1])  # still open, but nobody is reminded
         async with interfaces():
             await report(alertmanager, "db-1", "db-2")
             assert await receive() == {(tag, False)}
             await acknowledge()
             await report(alertmanager, "db-2", ended=True)
             await report(alertmanager, "db-1", used="96.2%")
-            await wait_until(lambda: list_titles() == ["Disk 96.2% full"] * 2)
+            await eventually(lambda: list_titles() == ["Disk 96.2% full"] * 2)
         async with interfaces():
             async with silence(alertmanager):
                 await report(alertmanager, "db-1", used="96.2%", ended=True)

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.cli import CliUser
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from unibus.deploy.ports import free_ports
 from unibus.testing import TemporaryBus
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import eventually
 from tests.support.gateway import AppBus, run_app_bus, run_gateway
+from tests.support.polling import eventually
 from unibus import Message, Profile
 from unibus.apps._sources.management import LocalGateway
 from unibus.deploy.ports import free_ports

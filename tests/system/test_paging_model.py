@@ -16,11 +16,11 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from tests.support.broker.harness import eventually
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
 from tests.support.gateway import AppBus, populate
 from tests.support.phones import Interface, ReminderClock, serve_phones, subscribe
+from tests.support.polling import eventually
 from tests.support.push_service import PushService, Subscriber, run_push_service
 from tests.support.ui import account_of, call
 from unibus import Alert, Profile, Room, connect

@@ -28,9 +28,9 @@ from tests.support.clients import BusEndpoint
 from tests.support.gateway import run_gateway
 from tests.support.internals import context_of, state_of
 from tests.support.paths import ROOT
+from tests.support.polling import wait_until
 from tests.support.server import send_request
 from tests.support.site import ANY, HIDDEN, Site
-from tests.support.user_manager import wait_until
 from unibus import connect
 from unibus._errors import DataDamagedError, StartupError
 from unibus.client._blobs import upload

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import aiohttp
 import pytest
 
-from tests.support.broker.harness import eventually
 from tests.support.bus import run_bus
 from tests.support.checks import Source, add_source
 from tests.support.gateway import AppBus, populate, serve_gateway
+from tests.support.polling import eventually
 from unibus import IdempotentSender, Message, connect
 from unibus._errors import UnreachableError
 from unibus._machine import disk_reserve

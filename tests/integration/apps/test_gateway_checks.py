@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.support.broker.harness import eventually
 from tests.support.checks import HOUR, HOURLY, CheckClock, Source, add_source
 from tests.support.gateway import AppBus, serve_gateway
+from tests.support.polling import eventually
 from unibus import Client, Profile, connect
 from unibus._machine.profile_files import ProfileFile, list_for_backup
 from unibus.apps._public_address import AddressResult

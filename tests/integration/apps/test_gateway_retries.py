@@ -12,6 +12,7 @@ from yarl import URL
 
 from tests.integration.e2e.faults.frame_proxy import FrameAction, FrameProxy, intercept_frames
 from tests.support.gateway import AppBus, serve_gateway
+from tests.support.polling import eventually
 from tests.support.proxies import ProxyState
 from unibus import IdempotentSender, Room
 
@@ -101,8 +102,7 @@ async def test_retry_after_the_sender_hangs_up_reuses_its_file(app_bus: AppBus, 
     async with open_link(app_bus, token) as link:
         link.action, frames = "drop-ack", link.proxy.frames
         request = asyncio.create_task(link.post(b"\xff"))
-        while link.proxy.frames == frames:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+        await eventually(lambda: link.proxy.frames != frames)
         request.cancel()
         link.action = "pass"
         await asyncio.sleep(0.6)

@@ -14,9 +14,9 @@ import pytest_asyncio
 from aiohttp import ClientSession, web
 from yarl import URL
 
-from tests.support.broker.cluster import wait_until_async
 from tests.support.bus import run_bus
 from tests.support.clients import BusEndpoint
+from tests.support.polling import eventually
 from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.server import serve_ui
@@ -167,7 +167,7 @@ async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_pat
                 waiting = str((await call(http, "attention"))["messages"])
                 return "Deploy api 2.15 to production?" in waiting and "Disk almost full" in waiting
 
-            await wait_until_async(shows_question_and_alert)
+            await eventually(shows_question_and_alert)
             curl = await asyncio.create_subprocess_shell(printed["curl"])
             assert await curl.wait() == 0
 
@@ -175,7 +175,7 @@ async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_pat
                 sources = (await call(http, "status"))["sources"]
                 return [source["state"] for source in sources] == ["ok", "ok", "failed", "new", "firing"]
 
-            await wait_until_async(shows_all_states)
+            await eventually(shows_all_states)
         assert not (tmp_path / "unibus").exists()  # where a real gateway's profile would be
     finally:
         process.terminate()

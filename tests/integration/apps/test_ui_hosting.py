@@ -5,7 +5,7 @@ import json
 import re
 import shutil
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -20,6 +20,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
 from tests.support.devices import random_identity
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
+from tests.support.polling import eventually
 from tests.support.ui import account_of, call, wait_phase
 from unibus import Alert, Client, Profile, Room, connect
 from unibus._facade import new_identity, read_token, redeem_token
@@ -91,12 +92,6 @@ async def fetch(http: ClientSession, method: str, path: str, **options: Any) -> 
         return response.status, await (response.text() if path != "events" else asyncio.sleep(0, ""))
 
 
-async def until(condition: Callable[[], Awaitable[Any]]) -> Any:
-    while not (result := await condition()):  # noqa: ASYNC110
-        await asyncio.sleep(0.05)
-    return result
-
-
 async def wait_state(http: ClientSession, condition: Callable[[Any], object]) -> Any:
     async with http.get("/api/events") as response:
         async for line in response.content:
@@ -142,7 +137,7 @@ async def test_link_works_until_a_cookie_is_used(site: Site, gran: ClientSession
     async def is_signed_out() -> bool:
         return (await fetch(kept, "GET", "session"))[0] == 401
 
-    await until(is_signed_out)
+    await eventually(is_signed_out)
     assert (await site.enter("host", token))[0] == 403
 
 
@@ -177,7 +172,7 @@ async def test_keys_are_deleted_once_the_directory_revokes_them(site: Site, gran
     async def is_deleted() -> bool:
         return profile not in hosted_profiles(site.profile)
 
-    await until(is_deleted)
+    await eventually(is_deleted)
     assert (await fetch(browser, "GET", "session"))[0] == 401
     assert {(await site.enter(path, token))[0] for path in ("host", "invite", "join")} == {403}
     assert list(profile.identity.parent.glob(f"*{profile.identity.stem}*")) == []
@@ -349,7 +344,7 @@ async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.
         async def is_refused() -> bool:
             return (await fetch(hog, "GET", "session"))[0] == 503
 
-        await until(is_refused)
+        await eventually(is_refused)
         assert (await fetch(other, "POST", files, data=b"a"))[0] == 200
         # Only the bytes that have arrived count: one for each running upload.
         monkeypatch.setattr(spool, "MAX_TOTAL_BYTES", hosting.MAX_RUNNING_TRANSFERS + 1)
@@ -521,7 +516,7 @@ async def test_handle_that_is_invited_again_ends_the_user_whom_a_restore_lost(si
         async def can_join() -> bool:
             return (await restored.enter("join", token, cookie))[0] == 200
 
-        await until(can_join)
+        await eventually(can_join)
     assert not pairings.handle  # or `reset` could pick this one, and leave a thief signed in
     assert lost.identity.exists()  # no record has revoked it
 

@@ -19,9 +19,9 @@ from jeepney import DBusAddress, HeaderFields, MessageType, message_bus, new_met
 from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
-from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
+from tests.support.polling import eventually
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.questions import DISGUISED, REVEALED, raw_question
 from tests.support.ui import account_of, call, session_for, wait_phase
@@ -85,7 +85,7 @@ async def run_session(team: Team, url: str | None = None, session: Session | Non
     session = session or Session(Account(replace(team.account.profile, url=url)) if url else team.account)
     task = asyncio.create_task(session.run())
     try:
-        await wait_until(lambda: team.ada.id in session.feeds and session.feeds[team.ada.id].view(LocalKeys()).loaded)
+        await eventually(lambda: team.ada.id in session.feeds and session.feeds[team.ada.id].view(LocalKeys()).loaded)
         yield session
     finally:
         await cancel_tasks(task)
@@ -94,7 +94,7 @@ async def run_session(team: Team, url: str | None = None, session: Session | Non
 async def send(session: Session, room: Room, *texts: str, **headers: str) -> None:
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
     last = max(await asyncio.gather(*(room.send(text, headers=headers) for text in texts)))
-    await wait_until(lambda: session.feeds[room.id].last >= last)
+    await eventually(lambda: session.feeds[room.id].last >= last)
 
 
 def take(outlet: Outlet) -> list[tuple[str, str]]:
@@ -104,7 +104,7 @@ def take(outlet: Outlet) -> list[tuple[str, str]]:
 async def test_questions_notify_while_they_are_open(team: Team) -> None:
     async def caught_up() -> None:
         [last] = await team.bob.history(1)
-        await wait_until(lambda: feed.last >= last.position and feed.state.complete)
+        await eventually(lambda: feed.last >= last.position and feed.state.complete)
 
     async with run_session(team) as session:
         feed, phone = session.feeds[team.bob.id], Outlet(session, "phone", merge_interval=0)
@@ -117,7 +117,7 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
         assert (take(phone), feed.view(LocalKeys()).important) == ([], 0)
 
         own = asyncio.create_task(feed.room.ask("Mine?", [team.handle], allow_self=True))
-        await wait_until(lambda: feed.view(LocalKeys()).important == 1)
+        await eventually(lambda: feed.view(LocalKeys()).important == 1)
         assert take(phone) == [("Mine?", f"From {team.handle} in ops")]
         await cancel_tasks(own)
 
@@ -134,7 +134,7 @@ async def test_questions_notify_while_they_are_open(team: Team) -> None:
     async with run_session(team) as session:
         feed = session.feeds[team.bob.id]
         await caught_up()
-        await wait_until(lambda: feed.view(LocalKeys()).important == 1)
+        await eventually(lambda: feed.view(LocalKeys()).important == 1)
         assert take(Outlet(session, "phone"))[0] == ("Open?", "From bob in ops")
         feed.state.items.questions.clear()
         position = Position(unclosed.sequence, unclosed.offset)
@@ -182,7 +182,7 @@ async def test_merging_limits_and_sequence_ids(team: Team, monkeypatch: pytest.M
 
 async def settle(session: Session, room: Room) -> None:
     feed, [last] = session.feeds[room.id], await room.history(1)
-    await wait_until(lambda: feed.last >= last.position and feed.state.complete)
+    await eventually(lambda: feed.last >= last.position and feed.state.complete)
 
 
 async def test_a_series_notifies_only_of_news(team: Team) -> None:
@@ -247,7 +247,7 @@ async def launch_and_take(team: Team) -> list[str]:
 
     async with run_session(team) as session:
         feed = session.feeds[team.bob.id]
-        await wait_until(is_done)
+        await eventually(is_done)
     return titles
 
 
@@ -261,7 +261,7 @@ async def slow_team(team: Team, monkeypatch: pytest.MonkeyPatch) -> Team:
     """The interface has run once, at the level "mentions", and from now on takes a while to load its open items."""
     async with run_session(team) as session:
         session.preferences.notifications.notification_levels[team.bob.id] = "mentions"
-        await wait_until(lambda: session.feeds[team.bob.id].state.complete)
+        await eventually(lambda: session.feeds[team.bob.id].state.complete)
     restore = loading.restore
 
     async def restore_slowly(room: Room, saved: str) -> Any:
@@ -310,7 +310,7 @@ async def test_alerts_notify_although_the_open_items_cannot_be_loaded(
     await team.bob.send(FAILURE)
     await bury(team.bob)
     async with run_session(team) as session:
-        await wait_until(lambda: ("failed", "Urgent, from bob in ops") in take(session.local_outlet))
+        await eventually(lambda: ("failed", "Urgent, from bob in ops") in take(session.local_outlet))
 
 
 async def test_a_storm_does_not_displace_the_notice_of_its_cause(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -408,7 +408,7 @@ async def test_a_first_direct_message(team: Team, node: RunningBus) -> None:
         request = (await session.local_outlet.next()).notice
         assert (request.title, request.priority) == ("bob wants to message you", 5)
         await session.client.direct("bob")  # as `unibus send @bob` does
-        await wait_until(lambda: ("fire", "Urgent, from bob") in take(session.local_outlet))
+        await eventually(lambda: ("fire", "Urgent, from bob") in take(session.local_outlet))
 
 
 async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Team) -> None:
@@ -419,7 +419,7 @@ async def test_deleted_read_silenced_and_watched_messages_do_not_notify(team: Te
         [leaked] = phone.take()
         assert "hunter2" in (await session.local_outlet.next()).notice.body  # its delivery fails
         await (await team.bob.history(1))[0].delete()
-        await wait_until(lambda: phone.withdrawn() == [leaked.id])
+        await eventually(lambda: phone.withdrawn() == [leaked.id])
         await send(session, team.bob, "sorry")
         assert take(phone) == take(session.local_outlet) == [("bob in ops", "sorry")]
 
@@ -448,7 +448,7 @@ async def test_a_member_cannot_bury_an_alert(team: Team, monkeypatch: pytest.Mon
         await asyncio.gather(*(team.bob.send("backdated", headers=URGENT) for _ in range(150)))
     for _launch in range(2):
         async with run_session(team) as session:
-            await wait_until(lambda: session.feeds[team.bob.id].state.complete)
+            await eventually(lambda: session.feeds[team.bob.id].state.complete)
             assert (due := session.local_outlet.refresh())
             assert due.notice.title == "fire"
 
@@ -502,7 +502,7 @@ async def test_a_restart_misses_nothing(team: Team, monkeypatch: pytest.MonkeyPa
     session = Session(team.account)
     unsaved = Outlet(session, "a phone whose cursors were never saved")
     async with run_session(team, session=session):
-        await wait_until(lambda: session.feeds[team.bob.id].view(LocalKeys()).important == 4)
+        await eventually(lambda: session.feeds[team.bob.id].view(LocalKeys()).important == 4)
         assert [title for title, _ in take(session.local_outlet)] == ["buried", "live"]
         assert [title for title, _ in take(Outlet(session, "phone"))] == ["first", "buried", "live"]
         assert [title for title, _ in take(unsaved)] == ["first", "buried", "live"]
@@ -668,11 +668,11 @@ async def test_outage_and_revocation_notify(team: Team, node: RunningBus, monkey
         assert (due.notice.title, due.notice.priority) == ("No connection to the message server", 5)
         outlet.acknowledge(due)
         await proxy.nats.set_state(ProxyState.OPEN)
-        await wait_until(lambda: [title for title, _ in take(outlet)] == ["Alerts can arrive again"])
+        await eventually(lambda: [title for title, _ in take(outlet)] == ["Alerts can arrive again"])
         assert outlet.withdrawn() == [due.notice.id]
         await team.admin.admin.revoke_user(team.handle)
         revoked = ("This device was revoked", "Alerts cannot arrive. Open unibus for details.")
-        await wait_until(lambda: revoked in take(outlet))
+        await eventually(lambda: revoked in take(outlet))
         assert (await anext(session.states())).outage == "This device was revoked"
 
 
@@ -716,7 +716,7 @@ async def test_the_desktop_is_notified_without_a_tab(
     command = "dbus-daemon", "--session", "--print-address", f"--address=unix:abstract={tmp_path.name}{team.handle}"
     async with serve_ui(team.account) as link, session_for(link) as http:
         alert = await team.bob.send('<a href="http://evil.invalid">disk</a>', headers=URGENT | {"title": "Disk"})
-        await wait_until(lambda: "cannot notify the desktop" in caplog.text)  # nobody has logged in yet
+        await eventually(lambda: "cannot notify the desktop" in caplog.text)  # nobody has logged in yet
         assert {record.levelname for record in caplog.records} == {"DEBUG"}
         only_ours = {"XDG_DATA_DIRS": str(tmp_path), "XDG_DATA_HOME": str(tmp_path), "PATH": "/usr/bin:/bin"}
         daemon = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, env=only_ours)
@@ -725,13 +725,13 @@ async def test_the_desktop_is_notified_without_a_tab(
         service = NotificationService(await open_dbus_connection())
         task = asyncio.create_task(service.run())
         try:
-            await wait_until(lambda: bool(service.shown))
+            await eventually(lambda: bool(service.shown))
             [(number, arguments)] = service.shown.items()
             escaped = '&lt;a href="http://evil.invalid"&gt;disk&lt;/a&gt;'
             assert arguments[3:5] == ("Disk", f"Urgent, from bob in ops\n{escaped}")
             assert (arguments[6]["urgency"], arguments[7]) == (("y", 2), 0)
             await service.click(number)
-            await wait_until(lambda: bool(opened))
+            await eventually(lambda: bool(opened))
             redirect = await asyncio.to_thread(Path(URL(opened[0]).path).read_text)
             assert f'{link}&route=/{team.bob.id}/{alert}/{alert.id}"' in redirect
             action, label = arguments[5][2:]
@@ -741,13 +741,13 @@ async def test_the_desktop_is_notified_without_a_tab(
 
             for text in ("firing", "resolved"):
                 await team.bob.send(text, headers={"sequence-id": "disk"})
-                await wait_until(lambda: service.texts()[1:] == [("bob in ops", text)])  # noqa: B023 - awaited here
+                await eventually(lambda: service.texts()[1:] == [("bob in ops", text)])  # noqa: B023 - awaited here
             while (await wait_phase(http, "ready"))["next_notice"]:  # until the service's reply has arrived
                 pass
             async with http.post("/api/notifications/take") as response:
                 assert await response.json() == []
             await call(http, f"rooms/{team.bob.id}/read", position=str((await team.bob.history(1))[0].position))
-            await wait_until(lambda: not service.shown)
+            await eventually(lambda: not service.shown)
         finally:
             await cancel_tasks(task)
             await service.connection.close()
@@ -781,4 +781,4 @@ async def test_the_menu_entry_runs_its_command(tmp_path: Path, monkeypatch: pyte
     install_menu_entry([sys.executable, "-c", program, str(result), argument], "work")
     launcher = await asyncio.create_subprocess_exec("gio", "launch", tmp_path / "applications/unibus-work.desktop")
     assert await launcher.wait() == 0
-    await wait_until(lambda: result.exists() and result.read_text() == argument)
+    await eventually(lambda: result.exists() and result.read_text() == argument)

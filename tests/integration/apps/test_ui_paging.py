@@ -19,9 +19,9 @@ import pytest
 from aiohttp import ClientSession, web
 from yarl import URL
 
-from tests.support.broker.cluster import wait_until
 from tests.support.gateway import AppBus
 from tests.support.phones import Interface, ReminderClock, serve_phones, subscribe
+from tests.support.polling import eventually
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.push_service import PushService, Subscriber, run_push_service
 from tests.support.ui import call, wait_phase
@@ -68,7 +68,7 @@ class Pager:
         """Run the interface until the block ends, and yield the phone's page. The first launch pairs it."""
         account = Account(replace(self.profile, url=url or self.profile.url))
         async with serve_phones(account, self.service.url, ping_url=ping_url) as interface:
-            await wait_until(lambda: self.session.feeds[self.ops.id].state.complete)
+            await eventually(lambda: self.session.feeds[self.ops.id].state.complete)
             yield await self._open_page(interface)
 
     async def _open_page(self, interface: Interface) -> ClientSession:
@@ -89,7 +89,7 @@ class Pager:
         assert self.subscriber
         [last] = await self.ops.history(1)
         feed = self.session.feeds[self.ops.id]
-        await wait_until(lambda: feed.last >= last.position and self.outlets[-1].refresh() is None)
+        await eventually(lambda: feed.last >= last.position and self.outlets[-1].refresh() is None)
         return [await self.receive() for _ in range(self.subscriber.inbox.qsize())]
 
     async def titles(self) -> list[str]:
@@ -156,7 +156,7 @@ class Monitor:
 
     async def wait_for_ping(self) -> None:
         count = len(self.pings)
-        await wait_until(lambda: len(self.pings) > count)
+        await eventually(lambda: len(self.pings) > count)
 
     async def is_silent(self) -> bool:
         await asyncio.sleep(0.3)  # for a ping in flight
@@ -202,7 +202,7 @@ async def test_an_outage_stops_the_pings_is_reminded_and_ends_with_an_all_clear(
 
             pager.service.status = 503
             await pager.ops.send("refused")
-            await wait_until(lambda: bool(pager.session.status.phone_problems))
+            await eventually(lambda: bool(pager.session.status.phone_problems))
             assert await monitor.is_silent()
             pager.service.status = None
             await monitor.wait_for_ping()
@@ -213,7 +213,7 @@ async def test_an_outage_stops_the_pings_is_reminded_and_ends_with_an_all_clear(
             assert "302" in problem["body"]
             assert "secret" not in str(problem)
             monitor.status = 200
-            await wait_until(lambda: not pager.session.problems())
+            await eventually(lambda: not pager.session.problems())
     assert set(monitor.pings) == {("/secret?up", b"")}
 
 
@@ -239,10 +239,10 @@ async def test_pings_stop_while_one_of_the_owners_phones_gets_no_pushes(
         await pager.fire("Leak")
         while (await tablet.receive())["title"] != "Leak":
             pass
-        await wait_until(lambda: bool(pager.session.status.phone_problems))
+        await eventually(lambda: bool(pager.session.status.phone_problems))
         count = len(monitor.pings)
         remaining = pager.service.refusals[phone.endpoint]
-        await wait_until(lambda: pager.service.refusals[phone.endpoint] <= remaining - 5)
+        await eventually(lambda: pager.service.refusals[phone.endpoint] <= remaining - 5)
         assert len(monitor.pings) <= count + 1  # one may have been in flight
 
         pager.service.refusals.clear()
@@ -375,7 +375,7 @@ async def test_only_the_room_that_changed_is_decided_again(pager: Pager) -> None
     other = await pager.ada.create_room(f"other-{pager.handle}")
     await other.add(pager.handle)
     async with pager.run():
-        await wait_until(lambda: pager.session.feeds[other.id].state.complete)
+        await eventually(lambda: pager.session.feeds[other.id].state.complete)
         await other.send(Alert("details", title="Smoke", priority=5))
         assert (await pager.receive())["title"] == "Smoke"
         await pager.fire("Leak")
@@ -495,7 +495,7 @@ async def test_a_silenced_gateway_alarm_hides_no_overdue_source(
     clock.minutes = 1
     async with pager.run():
         feeds = pager.session.feeds
-        await wait_until(lambda: all(feeds[room.id].summarize().waiting for room in (pager.ops, own_room)))
+        await eventually(lambda: all(feeds[room.id].summarize().waiting for room in (pager.ops, own_room)))
         assert await pager.titles() == []  # senders get a moment after a restart, so nas cannot notify first
         clock.minutes = 2
         assert await pager.titles() == ["nas is overdue"]
@@ -564,7 +564,7 @@ async def test_a_room_that_stops_the_reader_or_never_loads_is_an_outage(
         with monkeypatch.context() as broken:
             broken.setattr(feed.state, "add", fail)
             await pager.ops.send("poison")
-            await wait_until(lambda: not pager.session.can_read)
+            await eventually(lambda: not pager.session.can_read)
         await pager.fire("Leak")
         while (await pager.receive())["title"] != "Leak":
             pass
@@ -572,7 +572,7 @@ async def test_a_room_that_stops_the_reader_or_never_loads_is_an_outage(
     monkeypatch.setattr("unibus.apps.pager.rooms.feed.load_items", stall)
     monkeypatch.setattr("unibus.apps.pager.rooms.feed.MAX_LOAD_TIME", 0)
     async with serve_phones(Account(pager.profile), pager.service.url):
-        await wait_until(lambda: f"Cannot read {pager.ops.name}" in [item.title for item in pager.session.problems()])
+        await eventually(lambda: f"Cannot read {pager.ops.name}" in [item.title for item in pager.session.problems()])
         assert not pager.session.can_read
 
 
@@ -592,10 +592,10 @@ async def test_a_room_that_the_node_hides_at_the_start_is_an_outage(
         assert pager.ops.id in pager.session.feeds
     is_hidden = True
     async with serve_phones(Account(pager.profile), pager.service.url):
-        await wait_until(lambda: pager.session.is_online)
+        await eventually(lambda: pager.session.is_online)
         assert pager.session.find_failure() == UNREADABLE
         is_hidden = False
-        await wait_until(lambda: pager.session.find_failure() is None)
+        await eventually(lambda: pager.session.find_failure() is None)
         assert pager.ops.id in pager.session.feeds
 
 
@@ -608,7 +608,7 @@ async def test_a_room_whose_end_cannot_be_read_is_an_error_and_not_overdue(
         with monkeypatch.context() as stalled:
             stalled.setattr("unibus.apps.pager.rooms.loading.CATCH_UP_TIMEOUT", 0)
             await ping(pager.ops, "backup", 1)
-            await wait_until(lambda: feed.error is not None)
+            await eventually(lambda: feed.error is not None)
             assert not feed.summarize().waiting
 
             def titles_after(seconds: float) -> list[str]:
@@ -625,4 +625,4 @@ async def test_a_room_whose_end_cannot_be_read_is_an_error_and_not_overdue(
                 "No connection to the message server"
             ]  # the room may only be slower to recover
             assert titles_after(400) == [f"Cannot read {pager.ops.name}"]
-        await wait_until(lambda: bool(feed.summarize().waiting) and feed.error is None)
+        await eventually(lambda: bool(feed.summarize().waiting) and feed.error is None)

@@ -4,7 +4,7 @@ import asyncio
 import re
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +19,7 @@ from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
 from tests.support.directories import read_tree
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones, subscribe
+from tests.support.polling import eventually
 from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import call, wait_phase
 from unibus import Profile, connect
@@ -89,14 +90,6 @@ async def enter(ui: Interface, path: str, secret: str | None, **body: object) ->
 async def attempt(http: ClientSession, path: str, **body: object) -> tuple[int, Any]:
     async with http.request("POST" if body else "GET", f"/api/{path}", json=body or None) as response:
         return response.status, await response.json()
-
-
-async def until(condition: Callable[[], Awaitable[Any]]) -> Any:
-    while True:
-        result = await condition()
-        if result:
-            return result
-        await asyncio.sleep(0.05)
 
 
 def fail_after(patch: pytest.MonkeyPatch, owner: type, name: str) -> None:
@@ -364,7 +357,7 @@ async def test_thief_is_announced_and_undone(site: Site) -> None:
         await call(thief, "phones/unpair", name="stolen")  # which must not erase what it has created
     assert (await attempt(thief, "invites", role="member", ttl=60))[0] == 401
     assert (await enter(site.ui, "pair", unused_code))[0] == 401
-    await until(lambda: asyncio.sleep(0, pairings.former()[stolen.id].cancelled))
+    await eventually(lambda: asyncio.sleep(0, pairings.former()[stolen.id].cancelled))
     assert (await enter(site.ui, "join", unused_link))[0] == 403
     assert (await enter(site.ui, "pair?confirm", unused_reset))[0] == 401
     with pytest.raises(AccessError):
@@ -384,7 +377,7 @@ async def test_thief_is_announced_and_undone(site: Site) -> None:
             return "An admin has revoked mole" in (await attempt(mole, "session"))[1].get("message", "")
         return False
 
-    await until(is_told)
+    await eventually(is_told)
 
 
 async def test_thiefs_accomplice_is_removed_from_rooms(site: Site) -> None:
@@ -443,7 +436,7 @@ async def test_disconnecting_does_not_avoid_the_announcement(site: Site, monkeyp
             (item["handle"], item["state"]) == ("quiet", "withdrawn") for item in await call(site.owner, "invites")
         )
 
-    await until(is_withdrawn)
+    await eventually(is_withdrawn)
     assert (await call(site.owner, "announcements"))[-1]["text"] == "hasty invited quiet"
 
 
@@ -477,7 +470,7 @@ async def test_unsigned_rejection_signs_nobody_out(site: Site, monkeypatch: pyte
     monkeypatch.setattr("unibus.apps.ui.session.session.REJECTION_RETRY_INTERVAL", 0.1)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("unibus.client._http.api.ControlApi.get_records", reject)
-        await until(is_refused)
+        await eventually(is_refused)
         assert await read_users() == 503
         assert "rejects this server's key" in (await wait_phase(site.owner, "connecting"))["error"]
     await wait_phase(site.owner, "ready")  # with the same cookie, and without a restart

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 from aiohttp import ClientSession
 
-from tests.support.broker.cluster import wait_until_async
 from tests.support.bus import run_bus
 from tests.support.checks import HOURLY
 from tests.support.phones import serve_phones
+from tests.support.polling import eventually
 from tests.support.ui import account_of, call
 from unibus import Room
 from unibus._machine.server_layout import ROOT
@@ -74,7 +74,7 @@ async def test_a_browser_reaches_only_its_users_rooms(tmp_path: Path, monkeypatc
             await call(laptop, "sources/pause", name="job", seconds=7 * 86400)
             await call(laptop, "sources/resume", name="job")
             await call(laptop, "sources/replace_secret", name="job")
-            await wait_until_async(is_watched)  # the session follows the gateway's room in the background
+            await eventually(is_watched)  # the session follows the gateway's room in the background
             own_room = await ada.room("gateway-heartbeat")
             await own_room.archive()
             assert await attempt("sources/watch_gateway") == 422

@@ -11,10 +11,10 @@ import pytest_asyncio
 from aiohttp import ClientSession
 from yarl import URL
 
-from tests.integration.apps.test_ui_hosting import Site, fetch, until, wait_state
-from tests.support.broker.harness import eventually
+from tests.integration.apps.test_ui_hosting import Site, fetch, wait_state
 from tests.support.bus import run_bus
 from tests.support.phones import serve_phones
+from tests.support.polling import eventually
 from tests.support.ui import account_of, call
 from unibus import Room
 from unibus._machine.profile_files import ProfileFile
@@ -78,7 +78,7 @@ async def wait_source(browser: ClientSession, name: str, state: str) -> Any:
         sources = (await call(browser, f"status?name={name}"))["sources"]
         return next((source for source in sources if source["state"] == state), None)
 
-    return await until(find)
+    return await eventually(find)
 
 
 async def snoop(browser: ClientSession, name: str) -> list[tuple[int, str]]:

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.example_cluster import create_deploy_dir
 from tests.support.nats_server import NatsServer, nats_server
+from tests.support.polling import eventually
 from unibus.deploy.cluster.certificate_plan import RenewalMode
 from unibus.deploy.cluster.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.cluster.workspace import generate_certs
@@ -45,9 +46,7 @@ def configuration(base: Path, name: str, listen: str, *routes: str) -> str:
 
 
 async def wait_for_log(server: NatsServer, text: str) -> None:
-    async with asyncio.timeout(TIMEOUT):
-        while text not in (server.home / "log").read_text():  # noqa: ASYNC110 - another process writes it
-            await asyncio.sleep(0.02)
+    await eventually(lambda: text in (server.home / "log").read_text())
 
 
 async def connect_to_route(base: Path, host: str, port: int, client_cert: PairPaths | None) -> bytes:

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.advice import follow
 from tests.support.cli import CliUser
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from unibus import Bot, Message, Request, connect, sync
 from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import new_identity

@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 
 from tests.support.cli import UNIBUS, CliUser
+from tests.support.polling import eventually
 from unibus import Bot, Message, connect, sync
 from unibus.apps._web import serve
 from unibus.client._http.session import SignedSession
@@ -109,8 +110,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
             patch.setitem(skew, "seconds", 120)
             await asyncio.to_thread(bus.stop)
             bus.start()  # a daemon ends with the thread that started it
-            while "synchronize" not in read_log():  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.05)
+            await eventually(lambda: "synchronize" in read_log())
             with pytest.raises(AccessError, match="synchronize the client and node clocks"):
                 await bot.client.users()
             tasks.create_task(alices.send("sent meanwhile"))

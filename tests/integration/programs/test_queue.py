@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import pytest
 
+from tests.support.polling import eventually
 from unibus import Bot, Message, Request, Room, connect, sync
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
@@ -64,9 +65,7 @@ class Recorder:
             raise ValueError("no\nluck")
 
     async def wait_for(self, text: str, count: int = 1) -> None:
-        async with asyncio.timeout(TIMEOUT):
-            while self.texts.count(text) < count:  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.01)
+        await eventually(lambda: self.texts.count(text) >= count)
 
 
 @asynccontextmanager
@@ -363,9 +362,7 @@ async def test_revocation_voids_retries_and_reports_a_purge(
             await thief.queue("q").purge()
             await forge(thief, Retry(jobs=(failed.id,), evicted=((done.id, (done.sequence, done.offset)),)))
             await wait_for_jobs(room.queue("q"), ["waiting", "waiting", "running"])
-        async with asyncio.timeout(TIMEOUT):
-            while "the revoked device 'stolen'" not in caplog.text:  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.01)
+        await eventually(lambda: "the revoked device 'stolen'" in caplog.text)
         await wait_for_jobs(room.queue("q"), ["failed", "running"])
 
 

@@ -2,13 +2,14 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
 
 from tests.support.broker.harness import BrokerHarness, LogRecorder, TablePolicy, build_broker
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
 from unibus.deploy.ports import free_ports
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
@@ -70,7 +71,7 @@ class BrokerCluster:
 
     async def wait_ready(self) -> None:
         """Wait until every running node is ready."""
-        await wait_until(lambda: all(is_ready(harness) for harness in self.nodes.values()))
+        await eventually(lambda: all(is_ready(harness) for harness in self.nodes.values()))
 
     def pid(self, name: str) -> int:
         """Return the process id of a node's server."""
@@ -85,20 +86,6 @@ class BrokerCluster:
             if cluster_status is not None and cluster_status.leader and harness.broker.status().ready:
                 return str(cluster_status.leader)
         raise AssertionError("no server reports a leader")
-
-
-async def wait_until(condition: Callable[[], bool], timeout: float = SETTLE_TIMEOUT) -> None:
-    """Poll until `condition` is true."""
-    async with asyncio.timeout(timeout):
-        while not condition():  # noqa: ASYNC110 - other processes send no event
-            await asyncio.sleep(0.02)
-
-
-async def wait_until_async(condition: Callable[[], Awaitable[bool]]) -> None:
-    """Poll until an asynchronous `condition` is true."""
-    async with asyncio.timeout(SETTLE_TIMEOUT):
-        while not await condition():  # noqa: ASYNC110 - other processes send no event
-            await asyncio.sleep(0.1)
 
 
 def is_ready(harness: BrokerHarness) -> bool:

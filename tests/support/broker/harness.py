@@ -176,13 +176,6 @@ class LogRecorder:
                 await self._changed.wait()
 
 
-async def eventually(condition: Callable[[], bool]) -> None:
-    """Poll until `condition` is true."""
-    async with asyncio.timeout(TIMEOUT):
-        while not condition():  # noqa: ASYNC110 - other processes send no event
-            await asyncio.sleep(0.005)
-
-
 class MemberConnection:
     """A member's NATS connection that records the server's errors and never reconnects."""
 

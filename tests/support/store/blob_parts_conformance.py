@@ -7,6 +7,7 @@ from hashlib import sha256
 
 import pytest
 
+from tests.support.polling import eventually
 from tests.support.store.blob_samples import (
     DATA,
     ID,
@@ -215,8 +216,7 @@ class BlobPartsConformance:
             for _ in keys:
                 await stalled.acquire()
             async with asyncio.timeout(15):
-                while tracemalloc.get_traced_memory()[0] > 6 * MIB:  # noqa: ASYNC110 - no event to wait for
-                    await asyncio.sleep(0.05)
+                await eventually(lambda: tracemalloc.get_traced_memory()[0] <= 6 * MIB)
         finally:
             tracemalloc.stop()
         resume.set()

@@ -21,7 +21,7 @@ import nats.errors
 import structlog
 from nats.aio.client import Client
 
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from unibus.crypto.encoding import dump_json
 from unibus.deploy.ports import free_ports
 from unibus.ops.systemd.host import is_listening

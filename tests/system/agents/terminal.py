@@ -4,7 +4,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from tests.support.server import wait_until
+from tests.support.polling import wait_until
 
 
 class Terminal:

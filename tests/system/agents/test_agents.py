@@ -19,7 +19,7 @@ import pytest
 
 from tests.support.hooks import RECORDINGS, AgentAccount, load_recordings
 from tests.support.paths import ROOT
-from tests.support.server import wait_until
+from tests.support.polling import wait_until
 from tests.system.agents.model import SUBAGENT_PROMPT, Call, ScriptedModel
 from tests.system.agents.terminal import Terminal
 from unibus.apps.hook.settings import find_entries

@@ -12,7 +12,7 @@ from typing import cast
 import nats.errors
 import pytest
 
-from tests.support.broker.cluster import NAMES, BrokerCluster, is_ready, three_brokers, wait_until, wait_until_async
+from tests.support.broker.cluster import NAMES, BrokerCluster, is_ready, three_brokers
 from tests.support.broker.harness import (
     ROOM,
     TIMEOUT,
@@ -22,9 +22,9 @@ from tests.support.broker.harness import (
     MemberConnection,
     build_broker,
     can_connect,
-    eventually,
 )
 from tests.support.builders import DirectoryBuilder
+from tests.support.polling import eventually
 from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import StartupError
 from unibus.deploy.ports import free_ports
@@ -120,7 +120,7 @@ async def test_cluster_status(tmp_path: Path) -> None:
             assert cluster_status is not None
             return cluster_status
 
-        await wait_until(
+        await eventually(
             lambda: current_status().size == 3 and len(current_status().peers) == 2
         )  # two are enough to be ready
         status, cluster_status = broker.status(), current_status()
@@ -152,7 +152,7 @@ async def test_cluster_survives_killed_leader(tmp_path: Path) -> None:
         assert cluster.nodes[victim].broker.status().restarts == 1
         assert cluster.nodes[survivor].broker.status().restarts == 0
 
-        await wait_until_async(lambda: consumer_is_gone(cluster.nodes[survivor].broker, orphan.token))
+        await eventually(lambda: consumer_is_gone(cluster.nodes[survivor].broker, orphan.token))
         while orphan.pending:
             await orphan.next()
         await publish(survivor_conn, b"unheard")
@@ -170,8 +170,8 @@ async def test_node_recovers_after_quorum_loss(tmp_path: Path) -> None:
         pid = cluster.pid("one")
         for name in ("two", "three"):
             await cluster.stop(name)
-        await wait_until(lambda: not is_ready(one))
-        await wait_until(lambda: one.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
+        await eventually(lambda: not is_ready(one))
+        await eventually(lambda: one.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
         # The consumer cannot be deleted now, so its reader is disconnected and cannot log in.
         del one.policy.rooms[mallory.user]
         await asyncio.wait_for(one.broker.revoke_room(mallory.user, ROOM), 10)
@@ -185,7 +185,7 @@ async def test_node_recovers_after_quorum_loss(tmp_path: Path) -> None:
         await cluster.wait_ready()
         assert one.broker.status().restarts == 0
         await one.log.wait_for("cluster available")
-        await wait_until_async(lambda: can_connect(one, mallory))
+        await eventually(lambda: can_connect(one, mallory))
         assert delivery.token not in str(await consumers(one.broker))
         reconnected = await stack.enter_async_context(one.connect(mallory))
         await reconnected.client.subscribe(f"dlv.{mallory.user}.{delivery.token}", cb=delivery.on_message)
@@ -209,7 +209,7 @@ async def test_consumer_deletion_needs_a_quorum(tmp_path: Path) -> None:
             await asyncio.sleep(4.5)  # meanwhile the leader reports "consumer not found"
             assert not await can_connect(leader, mallory)
             assert await can_connect(leader, bob)
-        await wait_until_async(lambda: can_connect(leader, mallory))
+        await eventually(lambda: can_connect(leader, mallory))
         assert await consumer_is_gone(leader.broker, delivery.token)
 
 
@@ -254,7 +254,7 @@ async def test_route_certificate_renewal_keeps_routes(tmp_path: Path) -> None:
         cluster.renew("one")
         await cluster.certificates["one"].renew(one.broker.renew_certificate)
         assert not cluster.certificates["one"].reload_error
-        await wait_until(lambda: route_certificate_expiry(one) > before)
+        await eventually(lambda: route_certificate_expiry(one) > before)
         await publish(connection, b"still")
         assert not connection.closed.is_set()
         assert closed_routes(cluster) == closed

@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator
 import nats.errors
 import pytest
 
-from tests.support.broker.harness import eventually
 from tests.support.cluster import Cluster, ClusterNode
+from tests.support.polling import eventually
 from tests.system.chaos.conftest import RECOVERY_TIMEOUT, ChaosHarness
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.connections.staleness import STALE_TIMEOUT

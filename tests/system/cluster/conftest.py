@@ -1,12 +1,12 @@
 """One cluster per test module. Each test must leave it healthy."""
 
-import asyncio
 from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
 
-from tests.support.cluster import TIMEOUT, Cluster, open_cluster
+from tests.support.cluster import Cluster, open_cluster
+from tests.support.polling import eventually
 from tests.support.users import add_users
 
 USERS = ("bob", "carol", "dave", "erin")
@@ -26,7 +26,5 @@ async def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncItera
                 pass
         async with nodes.connect_as("ada") as ada:
             await add_users(ada, *USERS)
-        async with asyncio.timeout(TIMEOUT):
-            while any(token.exists() for token in tokens):  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.01)
+        await eventually(lambda: not any(token.exists() for token in tokens))
         yield nodes

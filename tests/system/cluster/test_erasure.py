@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import TIMEOUT, Cluster, open_cluster
+from tests.support.polling import eventually
 from tests.support.stored_frames import files_containing
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.limits import BLOBS_STREAM
@@ -32,11 +33,9 @@ async def test_every_replica_erases_the_frame(tmp_path: Path) -> None:
             (block,) = leader.data_dir.glob(f"**/streams/{STREAM}/msgs/*.blk")
             frame = block.read_bytes()[:-8]
             async with asyncio.timeout(TIMEOUT):
-                while sum(STREAM in path.parts for path in copies(cluster, frame)) < 3:  # noqa: ASYNC110 - no event
-                    await asyncio.sleep(0.1)
+                await eventually(lambda: sum(STREAM in path.parts for path in copies(cluster, frame)) >= 3)
                 await message.delete()
-                while any(STREAM in path.parts for path in copies(cluster, frame)):  # noqa: ASYNC110 - no event
-                    await asyncio.sleep(0.1)
+                await eventually(lambda: not any(STREAM in path.parts for path in copies(cluster, frame)))
             assert [message.text for message in await room.history()] == ["kept"]
             await cluster.wait_healthy()
 
@@ -61,9 +60,7 @@ async def test_every_replica_erases_the_attachment(tmp_path: Path) -> None:
                 return [sum(BLOBS_STREAM in path.parts for path in copies(cluster, piece)) for piece in pieces]
 
             async with asyncio.timeout(TIMEOUT):
-                while replicas() != [3] * 4:  # noqa: ASYNC110 - no event
-                    await asyncio.sleep(0.1)
+                await eventually(lambda: replicas() == [3] * 4)
                 await room.delete_blob(blob)
-                while any(replicas()):  # noqa: ASYNC110 - no event
-                    await asyncio.sleep(0.1)
+                await eventually(lambda: not any(replicas()))
             assert [blob.id for blob in await room.blobs()] == [kept]

@@ -17,6 +17,7 @@ from tests.support.builders import identity, user
 from tests.support.cli import CliUser
 from tests.support.clients import Tail, tail
 from tests.support.cluster import Cluster
+from tests.support.polling import eventually
 from unibus import Client
 from unibus.client._config.identity_file import save_identity
 from unibus.client.room import Room
@@ -111,8 +112,7 @@ async def test_removal_deletes_consumers_of_a_paused_node(
         received = await open_delivery(client, room.id)
         await room.send("with bob")
         async with asyncio.timeout(30):
-            while not received:  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.01)
+            await eventually(lambda: received)
         shared_cluster["n2"].send_signal(signal.SIGSTOP, child=False)
         try:
             started_at = time.monotonic()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.frozen.scenario import Home, run_node
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.compat.releases import against
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900), against("0.3.1")]

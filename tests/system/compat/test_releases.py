@@ -20,7 +20,7 @@ from tests.support.hosted import serve_https
 from tests.support.load import assert_delivered_once_in_order
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.compat.helpers import Traffic, create_room
 from tests.system.compat.releases import MINOR_RELEASES, against, version_of
 

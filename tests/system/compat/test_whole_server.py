@@ -16,7 +16,8 @@ import pytest
 import unibus.sync
 from tests.frozen.scenario import Home
 from tests.support.cli import COMMAND_TIMEOUT
-from tests.support.server import Reply, Server, wait_until
+from tests.support.polling import wait_until
+from tests.support.server import Reply, Server
 from tests.system.compat.releases import against, version_of
 from unibus import Alert
 from unibus.cli.rooms.queue import FAILED_STATUS

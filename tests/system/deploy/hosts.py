@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from tests.support.cgroups import cgroup_root, remove_cgroup
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.image import mount_script
 
 COMMAND_TIMEOUT = 60.0  # seconds

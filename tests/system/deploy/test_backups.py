@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.server import Server
 from tests.system.deploy.test_services import RELEASES, build_first_release, install_package, status
 

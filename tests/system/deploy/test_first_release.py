@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.server import Server
 from tests.system.deploy.test_services import (
     GUIDE,

@@ -11,7 +11,7 @@ from playwright.async_api import expect
 
 from tests.support.browser import launch_chromium
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.server import DOMAIN, Server
 from tests.system.deploy.test_services import (
     BACKUPS,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.crypto.nkeys import SigningKey, encode_seed

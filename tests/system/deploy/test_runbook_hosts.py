@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.checkout import Operator, commit
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from tests.system.deploy.runbook import parse_commands

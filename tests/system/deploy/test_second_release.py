@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber, run_push_service
-from tests.support.user_manager import wait_until
 from tests.system.deploy.server import Server
 from tests.system.deploy.test_services import (
     CHAT,

@@ -12,7 +12,7 @@ import pytest
 
 from tests.frozen.archives import read_releases
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.hosts import Hosts
 from tests.system.deploy.image import replace_python_script
 from tests.system.deploy.runbook import parse_commands

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.checkout import CLUSTER, POSTURE, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
 from unibus.crypto.issuing import NODE_VALIDITY

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from tests.system.deploy.runbook import parse_commands
 from tests.system.deploy.server import DOMAIN, Server
 from tests.system.deploy.test_services import (

@@ -12,8 +12,8 @@ import pytest
 from tests.frozen.archives import read_releases
 from tests.support.cli import CliUser
 from tests.support.paths import ROOT
+from tests.support.polling import wait_until
 from tests.support.push_service import PushService
-from tests.support.server import wait_until
 from tests.system.household import Deployment, walk_through
 from tests.system.platforms.docker import CONTAINER, Project, build_image, run
 

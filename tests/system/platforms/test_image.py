@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.browser import launch_chromium
 from tests.support.paths import ROOT
-from tests.support.server import wait_until
+from tests.support.polling import wait_until
 from tests.system.platforms.clean_root import TOOLS
 from tests.system.platforms.docker import BASE_IMAGE, IMAGE, build_image, run
 

@@ -16,8 +16,9 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.polling import wait_until
 from tests.support.recipes import read_blocks, read_settings
-from tests.support.user_manager import USER, UserManager, wait_until
+from tests.support.user_manager import USER, UserManager
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first run installs the programs
 

@@ -15,8 +15,9 @@ from yarl import URL
 
 from tests.stories.helpers import open_browser, redeem
 from tests.support.phones import ORIGIN
+from tests.support.polling import wait_until
 from tests.support.push_service import Subscriber
-from tests.support.server import TIMEOUT, Server, wait_until
+from tests.support.server import TIMEOUT, Server
 from tests.support.site import ANY, HIDDEN, Site
 from tests.support.ui import call
 from unibus._errors import UnreachableError

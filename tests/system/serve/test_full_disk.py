@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.processes import all_exited
-from tests.support.server import Server, wait_until
+from tests.support.server import Server
 from tests.system.serve.small_disk import MIB, leave_free, on_small_disk
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

@@ -15,7 +15,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.server import Reply, free_server_ports, send_request, wait_until
+from tests.support.polling import wait_until
+from tests.support.server import Reply, free_server_ports, send_request
 from unibus._machine.server_layout import ServerLayout
 from unibus.ops.serve import parts
 from unibus.ops.serve.settings import Settings, choose_address

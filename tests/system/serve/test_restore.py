@@ -14,7 +14,8 @@ import pytest
 
 from tests.support.cli import CommandResult
 from tests.support.cluster import open_cluster
-from tests.support.server import Reply, Server, wait_until
+from tests.support.polling import wait_until
+from tests.support.server import Reply, Server
 from unibus._machine.backup_status import BackupStatus
 from unibus._machine.profile_files import ProfileFile
 from unibus.admin import new_recovery_code

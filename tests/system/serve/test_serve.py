@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import CliUser
+from tests.support.polling import wait_until
 from tests.support.processes import all_exited
-from tests.support.server import Server, send_request, wait_until
+from tests.support.server import Server, send_request
 from unibus._util.files import read_text
 from unibus.apps.pager.self_test.certificate import read_validity
 from unibus.ops.serve import probe

@@ -23,9 +23,10 @@ from tests.support.cli_devices import succeed, waiting
 from tests.support.cluster import Cluster, ClusterNode, open_cluster
 from tests.support.paths import ROOT
 from tests.support.phones import open_paired_page, subscribe
+from tests.support.polling import wait_until
 from tests.support.processes import all_exited
 from tests.support.push_service import PushService, Subscriber, run_push_service
-from tests.support.server import Server, wait_until
+from tests.support.server import Server
 from tests.system.deploy.runbook import parse_commands
 from unibus._util.tasks import cancel_tasks
 

@@ -15,9 +15,10 @@ from aiohttp import web
 
 from tests.support.phones import subscribe
 from tests.support.pki import LocalCA
+from tests.support.polling import wait_until
 from tests.support.proxies import Proxy
 from tests.support.push_service import PushService, Subscriber, run_push_service
-from tests.support.server import TIMEOUT, Server, send_request, wait_until
+from tests.support.server import TIMEOUT, Server, send_request
 from tests.system.serve.small_disk import on_small_disk
 from unibus._util.tls import create_client_context, create_server_context, switch_context
 from unibus.apps._web import serve

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager, wait_until
+from tests.support.polling import wait_until
+from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager
 from tests.system.deploy.image import get_wheels
 from tests.system.deploy.runbook import parse_commands
 

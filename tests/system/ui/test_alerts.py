@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from playwright.async_api import Browser, Locator, Page, expect
 
-from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus
+from tests.support.polling import eventually
 from tests.support.ui import account_of
 from tests.system.ui.pages import Chat, OpenPage, check_variants, composer, press, see, visit
 from unibus import Alert
@@ -226,7 +226,7 @@ async def test_needs_attention(
         await asyncio.gather(*(room.send_nowait(f"routine {number}") for number in range(120)))
         await home.send(firing("Freezer", "too warm", 4))
         async with launch():
-            await wait_until(lambda: backup.id in str(saved()))
+            await eventually(lambda: backup.id in str(saved()))
         assert not any(word in str(saved()) for word in ("Backup", "overdue", "Leak", "cellar"))
 
         monkeypatch.setattr(loading, "LOOK_BACK", timedelta(0))  # all of them are now too old to be found again
@@ -261,7 +261,7 @@ async def test_needs_attention(
             await card(phone, "Backup").locator(".headline").click()
             await expect(phone.locator(".revealed")).to_contain_text("overdue")
             # Those that were only listed do not count as opened.
-            await wait_until(lambda: saved()["opened"] == {room.id: [[backup.sequence, backup.offset]]})
+            await eventually(lambda: saved()["opened"] == {room.id: [[backup.sequence, backup.offset]]})
             await composer(phone).fill("I am")
             assert await phone.evaluate(LEAVE_AND_RETURN) == f"#/{room.id}"
             await composer(phone).fill("")

@@ -1,6 +1,5 @@
 """The main story in Firefox. Playwright cannot drive the system's Firefox, so this uses Marionette."""
 
-import asyncio
 import io
 import os
 from pathlib import Path
@@ -9,6 +8,7 @@ import pytest
 
 from tests.support.bus import run_bus
 from tests.support.firefox import Firefox, launch_firefox
+from tests.support.polling import eventually
 from tests.support.ui import account_of
 from unibus.apps.ui.server import serve_ui, write_redirect
 
@@ -81,8 +81,7 @@ async def test_main_story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
 
             await room.send("", attachment=await room.put_blob(io.BytesIO(content), download.name))
             await firefox.click(f"[aria-label='Download {download.name}']")
-            while not (download.exists() and download.read_bytes() == content):  # noqa: ASYNC110 - polls the disk
-                await asyncio.sleep(0.1)
+            await eventually(lambda: download.exists() and download.read_bytes() == content)
 
             await firefox.click("[aria-label=Search]")
             await firefox.type("[aria-label='Search for']", f"earlier{ENTER}")

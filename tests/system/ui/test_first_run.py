@@ -13,8 +13,9 @@ from playwright.async_api import Browser, Page, expect
 from tests.support.browser import launch_chromium
 from tests.support.builders import identity
 from tests.support.directories import read_tree
+from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber, run_push_service
-from tests.support.server import Server, wait_until
+from tests.support.server import Server
 from tests.system.ui.conftest import TIMEOUT_MS
 from tests.system.ui.pages import check_screen, check_variants, press, say, see, submit, visit
 from tests.system.ui.test_phone import FAKE_PUSH, PHONE, STORY_TIMEOUT, tap

@@ -11,11 +11,11 @@ import pytest
 from playwright.async_api import Browser, Page, expect
 from playwright.async_api import TimeoutError as BrowserTimeoutError
 
-from tests.support.broker.cluster import wait_until
 from tests.support.browser import launch_chromium
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.firefox import launch_firefox
+from tests.support.polling import eventually
 from tests.support.push_service import Subscriber
 from tests.support.webkit import launch_webkit
 from tests.system.ui.conftest import TIMEOUT_MS
@@ -157,7 +157,7 @@ async def test_story_in_chromium(story: Story, node: RunningBus, tmp_path: Path)
             laptop = CliUser(tmp_path / "laptop")
             await asyncio.to_thread(move_out, story.ada, laptop)
             await see(new, "Pair this browser")
-            await wait_until(lambda: not any(story.ada.home.glob("*.hosted/*")))  # after it has signed the browsers out
+            await eventually(lambda: not any(story.ada.home.glob("*.hosted/*")))  # after it has signed the browsers out
             assert await operate("--json", "ui", "hosted", "list") == ""
             await asyncio.to_thread(laptop.run_ok, "send", "family", "from my laptop")
             assert "hello all" in (await asyncio.to_thread(laptop.run, "tail", "family", "--no-follow", "-n", "50")).out

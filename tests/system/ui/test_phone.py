@@ -17,12 +17,12 @@ import pytest_asyncio
 import segno
 from playwright.async_api import CDPSession, Page, expect
 
-from tests.support.broker.cluster import wait_until, wait_until_async
 from tests.support.browser import launch_chromium
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.firefox import launch_firefox
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from tests.support.push_service import PushService, Subscriber, run_push_service
 from tests.support.ui import account_of, call, session_for, wait_phase
 from tests.support.webkit import launch_webkit
@@ -302,7 +302,7 @@ async def test_story_in_chromium(story: Story) -> None:
             await asyncio.to_thread(story.ada.run_ok, "ui", "unpair", "pixel")
             await see(page, "Pair this browser")
             assert await page.evaluate("sessionStorage.length") == 0
-            await wait_until_async(lambda: page.evaluate("!localStorage.subscription"))
+            await eventually(lambda: page.evaluate("!localStorage.subscription"))
     assert (errors, len(subscribers)) == ([], 2)
 
 
@@ -361,7 +361,7 @@ async def test_buttons_in_chromium(story: Story) -> None:
             expected = {"body": "Urgent, from bob in ops\nkitchen", "silent": False, "buttons": ["Acknowledge"]}
             assert await wait_shown("Water leak") == expected
             alert = await fire("Water leak", "cellar")  # its push is still on the way
-            await wait_until(lambda: not subscribers[0].inbox.empty())
+            await eventually(lambda: not subscribers[0].inbox.empty())
             await worker.evaluate(PRESS_BUTTON, "Water leak")
             failure = await wait_shown("Not acknowledged: Water leak")
             assert ("has changed" in failure["body"], failure["buttons"]) == (True, [])
@@ -485,7 +485,7 @@ async def test_a_picture_and_a_count_outlast_routine_notifications(story: Story)
         async def are_oldest_closed() -> bool:
             return set(await worker.evaluate(LIST_NOTIFICATIONS)) == {"Intruder", "Signed in", *map(str, range(7, 25))}
 
-        await wait_until_async(are_oldest_closed)
+        await eventually(are_oldest_closed)
 
 
 @pytest.mark.slow

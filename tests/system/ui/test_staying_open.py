@@ -9,8 +9,8 @@ from aiohttp import ClientSession, web
 from playwright.async_api import Route, expect
 from yarl import URL
 
-from tests.support.broker.cluster import wait_until
 from tests.support.bus import RunningBus
+from tests.support.polling import eventually
 from tests.support.ui import account_of
 from tests.system.ui.pages import OpenPage, bodies, check_screen, composer, press, say, see, visit
 from unibus import connect
@@ -61,7 +61,7 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
     impostor.router.add_route("*", "/{path:.*}", imitate)
     async with serve(impostor, port=URL(link).port or 0):
         await check_screen(page, "impostor", "Another program has taken its port")
-        await wait_until(lambda: len(received) > 2)
+        await eventually(lambda: len(received) > 2)
     assert {(request.path, request.headers.get("Authorization")) for request in received} == {("/api/launch", None)}
 
     async with launch() as second, ClientSession() as http:

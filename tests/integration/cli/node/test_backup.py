@@ -19,7 +19,7 @@ from tests.support.builders import identity, with_flipped_bit
 from tests.support.bus import RunningBus
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.daemon import run_until_exit
-from tests.support.server import wait_until
+from tests.support.polling import wait_until
 from tests.support.world import world_with_history
 from unibus.client._config.identity_file import save_identity
 from unibus.model.records import DIRECTORY

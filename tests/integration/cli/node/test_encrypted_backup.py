@@ -16,7 +16,7 @@ from tests.integration.cli.node.test_backup import list_names, paused_backup
 from tests.support.builders import with_flipped_bit
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.paths import ROOT
-from tests.support.user_manager import wait_until
+from tests.support.polling import wait_until
 from unibus._machine.profile_files import ProfileFile
 from unibus.apps._sources.tokens import Token, open_tokens
 from unibus.apps.pager.phones.pairing import Pairings

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.cluster import wait_until
 from tests.support.builders import identity
 from tests.support.bus import run_bus
 from tests.support.cli import CliUser
+from tests.support.polling import eventually
 from tests.support.questions import Ops, run_team
 from tests.support.ui import account_of
 from unibus import Alert, Profile, Receipt, Room
@@ -95,9 +95,9 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
         session = Session(account_of("ada", bus.url, tmp_path))
         task = asyncio.create_task(session.run())
         try:
-            await wait_until(lambda: [notice.id for notice in session.problems()] == ["The backup is overdue"])
+            await eventually(lambda: [notice.id for notice in session.problems()] == ["The backup is overdue"])
             DataDir(tmp_path / "data").record_backup(time.time())
-            await wait_until(lambda: not session.problems())
+            await eventually(lambda: not session.problems())
         finally:
             await cancel_tasks(task)
 

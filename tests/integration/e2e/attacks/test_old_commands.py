@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 from yarl import URL
 
-from tests.support.broker.cluster import wait_until
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url
+from tests.support.polling import eventually
 from tests.support.proxies import Proxy, StreamPair
 from unibus import Bot, Message, Profile
 from unibus._util.tasks import cancel_tasks
@@ -104,7 +104,7 @@ async def test_command_age(
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("unibus.client.bot.datetime", LaterDatetime)
             await send_as_of(endpoint, 0, "/deploy", "note", "end")
-            await wait_until(lambda: "note" in handled)
+            await eventually(lambda: "note" in handled)
     assert handled == (["/deploy", "note"] if queued else ["note"])
     assert (reason in caplog.text) != queued
     async with endpoint.connect_as("ada") as ada:

@@ -20,6 +20,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.clients import TIMEOUT, tail
 from tests.support.internals import state_of
+from tests.support.polling import eventually
 from tests.support.restore import restore_backdated
 from tests.support.users import add_users
 from unibus import Bot, Client, Message, Profile, Room, connect
@@ -82,7 +83,7 @@ class Scenario:
 
         task = asyncio.create_task(bot.serve(self.profile("app")))
         try:
-            await wait_until(lambda: len(list(self.app.home.rglob(f"*.{name}.json"))) >= 2)
+            await eventually(lambda: len(list(self.app.home.rglob(f"*.{name}.json"))) >= 2)
             yield texts
             assert not task.done()
         finally:
@@ -124,12 +125,6 @@ async def bus(data_dir: Path, tmp_path: Path) -> AsyncIterator[Scenario]:
             yield Scenario(node, ada, rooms[0], app, tmp_path)
 
 
-async def wait_until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(TIMEOUT):
-        while not condition():  # noqa: ASYNC110 - polls other programs
-            await asyncio.sleep(0.02)
-
-
 async def agree(_: Sequence[RolledBackLog]) -> bool:
     return True
 
@@ -145,18 +140,18 @@ async def test_all_readers_get_all_messages_after_a_snapshot(bus: Scenario, capl
             old = await bus.send(range(3))
             await bus.take_snapshot()
             old += await bus.send(range(3, 8))
-            await wait_until(lambda: running == stopped == reader.texts == old)
+            await eventually(lambda: running == stopped == reader.texts == old)
         assert (await read_durable())[0] == old
         async with bus.run_bot("idle"):  # its cursor has no message yet
             pass
         await bus.restore_snapshot()
         new = await bus.send(range(8, 23))
-        await wait_until(lambda: running == reader.texts == old + new)
+        await eventually(lambda: running == reader.texts == old + new)
         assert [type(report.error) for report in reader.rejected] == [BusRestoredError]
     for name in ("stopped", "idle"):
         caplog.clear()
         async with bus.run_bot(name) as texts:
-            await wait_until(lambda: texts == new)
+            await eventually(lambda: texts == new)
         assert "went back in time" in caplog.text
         assert "from None" not in caplog.text
     texts, notes = await read_durable()
@@ -222,11 +217,11 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
         assert (await publish("lost"))[0] == 200
         await bus.ops.send("before")
         await expect_tail("before")
-        await wait_until(lambda: handled == ["before"] and len(ui.feeds) == 3)
+        await eventually(lambda: handled == ["before"] and len(ui.feeds) == 3)
         await bus.restore_backup()
 
         await expect_tail(COMMAND)
-        await wait_until(lambda: COMMAND in caplog.text and ui.warnings.rolled_back)
+        await eventually(lambda: COMMAND in caplog.text and ui.warnings.rolled_back)
         status, body = await publish("refused")
         assert (status, COMMAND in body) == (503, True)
         await expect_gateway(COMMAND)
@@ -259,8 +254,8 @@ async def test_running_programs_continue_after_acceptance(bus: Scenario, caplog:
         assert [message.text for message in await bus.ops.history()] == texts
         for text in texts:
             await expect_tail(text)
-        await wait_until(lambda: handled == ["before", "meanwhile", "after"])
-        await wait_until(
+        await eventually(lambda: handled == ["before", "meanwhile", "after"])
+        await eventually(
             lambda: not ui.warnings.rolled_back and ui.feeds[bus.ops.id].view(LocalKeys()).last == str(last)
         )
         assert sorted(feed.room.name for feed in ui.feeds.values()) == ["dev", "ops"]
@@ -295,10 +290,10 @@ async def test_programs_that_start_after_a_rollback_wait_for_confirmation(
     async with bus.run_bot("bot") as handled, bus.run_command("gateway", "--port", "0") as expect:
         first = await expect("")  # the health check and the listener start at the same time
         await expect("listening" if COMMAND in first else COMMAND)
-        await wait_until(lambda: COMMAND in caplog.text)
+        await eventually(lambda: COMMAND in caplog.text)
         assert (await asyncio.to_thread(answer, b"\n"), handled) == (1, [])
         assert await asyncio.to_thread(answer, b"y\n") == 0
-        await wait_until(lambda: handled == ["hello"])
+        await eventually(lambda: handled == ["hello"])
 
 
 async def test_a_removal_is_shown_even_if_the_server_also_hides_the_joining(bus: Scenario) -> None:
@@ -408,7 +403,7 @@ async def test_readers_wait_while_the_bus_is_empty(bus: Scenario, caplog: pytest
         shutil.rmtree(bus.node.data_dir)
         await bus.node.start()
         caplog.set_level("DEBUG", "unibus.client")
-        await wait_until(lambda: caplog.text.count("cannot connect to NATS") >= 2)
+        await eventually(lambda: caplog.text.count("cannot connect to NATS") >= 2)
         with pytest.raises(UnreachableError, match="being restored"):
             await app.users()
         with pytest.raises(UnreachableError, match="being restored"):

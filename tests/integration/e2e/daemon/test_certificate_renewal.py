@@ -18,6 +18,7 @@ from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from tests.support.processes import kill_nats_server
 from tests.support.users import create_test_bus
 from unibus import Room, connect
@@ -109,9 +110,7 @@ async def send_continuously(room: Room) -> AsyncIterator[list[str]]:
 
 
 async def wait_for_events(daemon: Daemon, event: str, count: int) -> None:
-    async with asyncio.timeout(TIMEOUT):
-        while sum(entry["event"] == event for entry in daemon.log) < count:  # noqa: ASYNC110 - another process's log
-            await asyncio.sleep(0.02)
+    await eventually(lambda: sum(entry["event"] == event for entry in daemon.log) >= count)
 
 
 @pytest.mark.system

@@ -22,6 +22,7 @@ from tests.support.daemon import Daemon, spawn
 from tests.support.directories import map_tree
 from tests.support.internals import context_of, state_of
 from tests.support.nats_server import write_fake_server
+from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids, wait_nats_server_exit
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import encode_seed
@@ -46,9 +47,7 @@ def signal_names(signals: Sequence[signal.Signals]) -> str:
 
 async def wait_port_free(port: int) -> None:
     """Wait until `port` can be bound. Another test may be using it briefly."""
-    async with asyncio.timeout(TIMEOUT):
-        while not can_listen(port):  # noqa: ASYNC110 - polling
-            await asyncio.sleep(0.1)
+    await eventually(lambda: can_listen(port))
 
 
 def can_listen(port: int) -> bool:
@@ -97,9 +96,7 @@ def write_slow_server(directory: Path, command: str) -> Path:
 async def wait_for_pid(directory: Path) -> int:
     """Wait for the slow server to start and return its PID."""
     pid_file = directory / "started"
-    async with asyncio.timeout(TIMEOUT):
-        while not (pid_file.exists() and pid_file.read_text().endswith("\n")):  # noqa: ASYNC110 - polling
-            await asyncio.sleep(0.01)
+    await eventually(lambda: pid_file.exists() and pid_file.read_text().endswith("\n"))
     return int(pid_file.read_text())
 
 
@@ -126,8 +123,7 @@ async def test_signal_interrupts_a_slow_startup(
         process.send_signal(signum)
         async with asyncio.timeout(TIMEOUT):
             stdout, stderr = await process.communicate()
-            while is_running(child):  # noqa: ASYNC110 - cannot wait() for another process's child
-                await asyncio.sleep(0.01)
+            await eventually(lambda: not is_running(child))
     finally:
         if process.returncode is None:
             process.kill()

@@ -4,11 +4,10 @@ import asyncio
 import json
 import shutil
 import signal
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from tests.support.advice import follow
@@ -16,6 +15,7 @@ from tests.support.builders import identity
 from tests.support.cli import CliUser
 from tests.support.clients import TIMEOUT, BusEndpoint, nats_url, tail
 from tests.support.daemon import Daemon, fork, run_until_exit
+from tests.support.health_checks import get_health, wait_for_health
 from tests.support.internals import context_of
 from tests.support.nats_server import NatsServer, nats_server
 from tests.support.pki import LocalCA
@@ -68,22 +68,9 @@ async def external(tmp_path: Path, data_dir: Path) -> AsyncIterator[NatsServer]:
         yield server
 
 
-async def health(daemon: Daemon) -> dict[str, object]:
-    async with aiohttp.ClientSession() as session, session.get(f"{daemon.url}/healthz") as response:
-        report: dict[str, object] = await response.json()
-        return report
-
-
-async def wait_for_health(daemon: Daemon, predicate: Callable[[dict[str, object]], bool]) -> dict[str, object]:
-    async with asyncio.timeout(TIMEOUT):
-        while not predicate(report := await health(daemon)):  # noqa: ASYNC110 - polling
-            await asyncio.sleep(0.05)
-    return report
-
-
 async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, external: NatsServer) -> None:
     async with run_daemon(data_dir, external.url) as daemon:
-        assert (daemon.nats_port, (await health(daemon))["status"]) == (external.port, "ok")
+        assert (daemon.nats_port, (await get_health(daemon))["status"]) == (external.port, "ok")
         ada, bob = CliUser(tmp_path / "ada", daemon.url), CliUser(tmp_path / "bob", daemon.url)
         await run(ada, "init", "ada", "--token-file", str(data_dir / "bootstrap-token"))
         invite = json.loads(await run(ada, "--json", "user", "invite"))

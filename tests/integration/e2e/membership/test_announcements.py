@@ -6,6 +6,7 @@ import json
 from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.internals import context_of, directory_of, state_of
+from tests.support.polling import eventually
 from unibus.model.bodies import LogNote
 from unibus.model.subjects import events
 
@@ -24,8 +25,9 @@ async def test_client_follows_changes_without_http(endpoint: BusEndpoint) -> Non
         await room.add(longest_handle)
         await room.remove(longest_handle)
         await ada.admin.revoke_user(longest_handle)
-        while (state_of(bob_room).head, directory_of(bob).head) != (state_of(room).head, directory_of(ada).head):  # noqa: ASYNC110 - no event
-            await asyncio.sleep(0.01)
+        await eventually(
+            lambda: (state_of(bob_room).head, directory_of(bob).head) == (state_of(room).head, directory_of(ada).head)
+        )
         assert state_of(bob_room).epoch.number == 2
         assert await context_of(bob).keyring.get_current_key(state_of(bob_room)) == await context_of(
             ada

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario
-from tests.support.broker.harness import eventually
 from tests.support.bus import run_bus
+from tests.support.polling import eventually
 from unibus import Room
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.frames import FrameContent

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.cluster import SECRET, BrokerCluster, wait_until
+from tests.support.broker.cluster import SECRET, BrokerCluster
 from tests.support.broker.harness import TIMEOUT
 from tests.support.directories import read_tree
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from unibus.server.broker.settings.cluster import ROUTE_USER, BrokerClusterOptions
 
 pytestmark = pytest.mark.extended
@@ -74,7 +75,7 @@ async def test_route_needs_certificate_and_password(cluster: BrokerCluster) -> N
 
 async def test_password_appears_only_in_private_config(cluster: BrokerCluster) -> None:
     harness = cluster.nodes["one"]
-    await wait_until(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
+    await eventually(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
     await try_route_login(
         cluster.route_ports[0], peer_context(cluster.authority, *cluster.authority.route("peer")), "wrong"
     )
@@ -92,7 +93,7 @@ async def test_password_appears_only_in_private_config(cluster: BrokerCluster) -
 async def test_node_waits_for_peers(cluster: BrokerCluster) -> None:
     harness = cluster.nodes["one"]
     pid = cluster.pid("one")
-    await wait_until(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
+    await eventually(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
     client = await harness.broker.supervisor.connect()
     assert client.is_connected
     await client.close()
@@ -122,4 +123,4 @@ def test_password_is_percent_encoded_in_route_urls() -> None:
 
 async def test_password_mismatch_is_reported(cluster: BrokerCluster) -> None:
     one, two = cluster.nodes["one"].broker, (await cluster.start("two", SECRET[::-1])).broker
-    await wait_until(lambda: all("--cluster-pass-file" in str(broker.status().reasons) for broker in (one, two)))
+    await eventually(lambda: all("--cluster-pass-file" in str(broker.status().reasons) for broker in (one, two)))

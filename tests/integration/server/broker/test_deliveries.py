@@ -5,7 +5,8 @@ import secrets
 
 import pytest
 
-from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection, eventually
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection
+from tests.support.polling import eventually
 from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST

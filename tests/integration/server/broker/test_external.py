@@ -27,11 +27,11 @@ from tests.support.broker.harness import (
     TablePolicy,
     build_broker,
     can_connect,
-    eventually,
     login_of,
     try_login,
 )
 from tests.support.nats_server import nats_server
+from tests.support.polling import eventually
 from tests.support.processes import freeze
 from unibus._errors import StartupError
 from unibus.model.subjects import STREAM

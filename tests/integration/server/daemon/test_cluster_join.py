@@ -10,6 +10,7 @@ import pytest
 import structlog
 
 from tests.support.node_options import node_options
+from tests.support.polling import eventually
 from tests.support.store.kv_servers import (
     TIMEOUT,
     JetStreamServer,
@@ -33,9 +34,7 @@ async def publish_heartbeats(server: JetStreamServer, kv: KvStore, ahead: float)
     payload = Heartbeat(instance="i", version="1", settings=SETTINGS, now=time.time() + ahead).encode()
     for name in ("b", "c"):
         await put_raw(server, "unibus", f"node.{name}", payload)
-    async with asyncio.timeout(TIMEOUT):
-        while any(name not in kv.nodes() or kv.nodes()[name].value != payload for name in ("b", "c")):  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(0.02)
+    await eventually(lambda: all(name in kv.nodes() and kv.nodes()[name].value == payload for name in ("b", "c")))
 
 
 @asynccontextmanager

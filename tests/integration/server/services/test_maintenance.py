@@ -11,15 +11,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.integration.server.services.harness import RecordingEffects, ServiceHarness
-from tests.support.broker.harness import (
-    OTHER_ROOM,
-    ROOM,
-    BrokerHarness,
-    LogRecorder,
-    TablePolicy,
-    build_broker,
-    eventually,
-)
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker
+from tests.support.polling import eventually
 from tests.support.store import kv_servers
 from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import cancel_tasks

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.polling import eventually
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
@@ -45,8 +46,7 @@ async def test_pending_change_is_flushed_by_timer(tmp_path: Path) -> None:
     await record_frame(flusher, 1)
     await record_frame(flusher, 2)
     async with asyncio.timeout(10):
-        while saved_sequence(path) != 2:  # noqa: ASYNC110 - polls a file
-            await asyncio.sleep(0.01)
+        await eventually(lambda: saved_sequence(path) == 2)
     await asyncio.sleep(0.06)  # longer than the flush interval
     await record_frame(flusher, 3)
     assert saved_sequence(path) == 3

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import ROOM, BrokerHarness, can_connect, eventually
+from tests.support.broker.harness import ROOM, BrokerHarness, can_connect
 from tests.support.broker.privileged import privileged_harness
 from tests.support.broker.raw_client import log_in
+from tests.support.polling import eventually
 from unibus.model.subjects import inbox_prefix, room_signals
 from unibus.server.broker.connections.traffic import BYTES_PER_SUBSCRIPTION, MAX_USER_MEMORY
 from unibus.server.broker.process.config import MAX_CLOSED_CLIENTS, MAX_SUBJECT_TOKENS, MAX_SUBSCRIPTIONS

@@ -16,10 +16,10 @@ from tests.support.broker.harness import (
     BrokerHarness,
     MemberConnection,
     can_connect,
-    eventually,
     login_of,
     try_login,
 )
+from tests.support.polling import eventually
 from tests.support.processes import freeze, nats_server_pids
 from unibus.model import subjects
 

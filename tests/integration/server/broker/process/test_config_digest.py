@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.cluster import wait_until
 from tests.support.broker.harness import BrokerHarness, Member
+from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
 from unibus.server.broker.broker import CONFIG_MISMATCH
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
@@ -24,5 +24,5 @@ async def test_modified_config_is_reported(harness: BrokerHarness, tmp_path: Pat
     path.write_text(json.dumps(settings))
     (pid,) = nats_server_pids(tmp_path)
     os.kill(pid, signal.SIGHUP)
-    await wait_until(lambda: harness.broker.status().auth == "unknown")
+    await eventually(lambda: harness.broker.status().auth == "unknown")
     assert harness.broker.status().reasons == [CONFIG_MISMATCH]

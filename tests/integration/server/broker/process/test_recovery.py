@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker, eventually
+from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker
+from tests.support.polling import eventually
 from unibus._errors import StartupError
 from unibus._machine.server_layout import NODE_START_TIMEOUT, RECOVERY_TIMEOUT
 from unibus.server.broker.process import binary

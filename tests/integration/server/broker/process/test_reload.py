@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.server.broker.conftest import StartHarness
-from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, Member, connect_options, eventually, try_login
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, Member, connect_options, try_login
+from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
 from unibus.server.broker.process.config import MEMBER_LOGIN
 from unibus.server.broker.settings.options import BusAuth

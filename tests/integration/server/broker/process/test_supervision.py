@@ -22,11 +22,11 @@ from tests.support.broker.harness import (
     TablePolicy,
     build_broker,
     can_connect,
-    eventually,
     try_login,
 )
 from tests.support.builders import DirectoryBuilder
 from tests.support.directories import read_tree
+from tests.support.polling import eventually
 from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import StartupError
 from unibus._util.tasks import backoff_delays

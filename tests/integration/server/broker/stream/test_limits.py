@@ -9,7 +9,8 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import APIError
 
-from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker, eventually
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker
+from tests.support.polling import eventually
 from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth

@@ -17,8 +17,8 @@ from tests.support.broker.harness import (
     SettableClock,
     TablePolicy,
     build_broker,
-    eventually,
 )
+from tests.support.polling import eventually
 from unibus._machine.disk_reserve import LOW_SPACE_BYTES, low_space_threshold
 from unibus.errors import UnibusError
 from unibus.model.subjects import room_signals

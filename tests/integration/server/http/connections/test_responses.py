@@ -11,6 +11,7 @@ import pytest
 from aiohttp import hdrs, web
 
 from tests.integration.server.http.raw_server import raw_request, serve
+from tests.support.polling import eventually
 from unibus.server.http.body import send_block
 
 BODY = b'{"a":1}'
@@ -131,8 +132,7 @@ async def test_aborted_response_is_freed() -> None:
             with socket.create_connection(("127.0.0.1", server.port)) as client:
                 client.sendall(build_request("/endless"))
                 await asyncio.to_thread(client.recv, 1)
-            while sent[0]() is not None:  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.01)
+            await eventually(lambda: sent[0]() is None)
     finally:
         gc.enable()
 

@@ -11,6 +11,7 @@ from aiohttp import web
 
 from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request, read_response, serve
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from unibus.client._http.tls import create_tls_context
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.rate_limit import RequestRateLimiter
@@ -64,8 +65,7 @@ async def connect_silently(server: RunningServer, address: str) -> Streams:
     """Connect without a handshake, and wait until the server has counted or closed the connection."""
     before = server.connections()
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port, local_addr=(address, 0))
-    while server.connections() == before and not reader.at_eof():  # noqa: ASYNC110 - no event to wait for
-        await asyncio.sleep(0.01)
+    await eventually(lambda: server.connections() != before or reader.at_eof())
     return reader, writer
 
 
@@ -83,8 +83,7 @@ async def test_closed_connections_are_released(server: RunningServer, client_tls
         response = await get(server, client_tls, ADDRESS_A)
         assert response is not None
         assert response.status == 200
-    while server.connections():  # noqa: ASYNC110 - no event to wait for
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not server.connections())
 
 
 async def test_pipelined_requests(server: RunningServer, client_tls: ssl.SSLContext) -> None:
@@ -148,8 +147,7 @@ async def test_failed_handshake_releases_the_slot(server: RunningServer, data: b
     writer.write(data)
     writer.write_eof()
     await reader.read()
-    while server.connections():  # noqa: ASYNC110 - no event to wait for
-        await asyncio.sleep(0.01)
+    await eventually(lambda: not server.connections())
     writer.close()
     assert server.log == []
 

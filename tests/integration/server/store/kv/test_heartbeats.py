@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
+from tests.support.polling import eventually
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store, put_raw, run_servers
 from unibus._errors import StorageUnavailableError
 from unibus.server.store.interface import Append
@@ -18,8 +19,7 @@ pytestmark = pytest.mark.extended
 
 async def wait_for_nodes(store: KvStore, *names: str) -> None:
     async with asyncio.timeout(10):
-        while set(store.nodes()) != set(names):  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(0.02)
+        await eventually(lambda: set(store.nodes()) == set(names))
 
 
 async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:

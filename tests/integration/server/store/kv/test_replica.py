@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.archives import without_triggers
 from tests.support.broker.harness import LogRecorder
+from tests.support.polling import eventually
 from tests.support.store.kv_servers import (
     TIMEOUT,
     JetStreamServer,
@@ -82,9 +83,7 @@ async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucke
     await put_raw(server, bucket, "node.old", b"{}")
     log = LogRecorder()
     async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger, wait_current=False) as store:
-        async with asyncio.timeout(TIMEOUT):
-            while not log.entries:  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.02)
+        await eventually(lambda: log.entries)
         with pytest.raises(StorageUnavailableError, match="format version 1, but this unibus reads only version 3"):
             await store.append(Append("log", 1, b"v"))
     info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
@@ -263,9 +262,7 @@ async def test_existing_bucket_keeps_replica_count(server: JetStreamServer, buck
 
 
 async def wait_stale(store: KvStore, reason: str) -> None:
-    async with asyncio.timeout(TIMEOUT):
-        while reason not in str(store.stale_reason()):  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(0.02)
+    await eventually(lambda: reason in str(store.stale_reason()))
     with pytest.raises(StorageUnavailableError):
         await store.last("log")
 
@@ -310,9 +307,7 @@ async def test_records_hidden_by_damage_are_applied_after_the_repair(
     async with open_kv_store(
         server, replica, bucket, log=log.logger, wait_current=False, is_damaged=lambda: damaged
     ) as store:
-        async with asyncio.timeout(TIMEOUT):
-            while not store.nodes():  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.02)
+        await eventually(store.nodes)
         await wait_stale(store, "replica of the records is damaged")
         damaged = False
         async with asyncio.timeout(TIMEOUT):
@@ -434,9 +429,7 @@ async def test_undecodable_entry_stops_node(
 ) -> None:
     async with open_kv_store(server, tmp_path / "replica", bucket, lease=0.2) as store:
         await put_raw(server, bucket, key, value)
-        async with asyncio.timeout(TIMEOUT):
-            while "upgrade this node" not in str(store.stale_reason()):  # noqa: ASYNC110 - no event to wait for
-                await asyncio.sleep(0.02)
+        await eventually(lambda: "upgrade this node" in str(store.stale_reason()))
         with pytest.raises(StorageUnavailableError, match="upgrade this node"):
             await store.last("log")
 

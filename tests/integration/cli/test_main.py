@@ -260,3 +260,8 @@ def test_killed_demo_leaves_no_processes(cli_user: CliUser, tmp_path: Path) -> N
     process.kill()
     process.communicate()
     assert all_exited(tmp)
+
+
+def test_package_runs_as_a_module(tmp_path: Path) -> None:
+    python = CliUser(tmp_path, program=Path(sys.executable))
+    assert full_version() in python.run_ok("-m", "unibus", "--version")

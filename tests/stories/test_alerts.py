@@ -4,6 +4,7 @@ The phone is an HTTP client, and its push service runs on loopback.
 """
 
 import asyncio
+import re
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -87,3 +88,16 @@ async def test_job_that_stays_silent_pages(pager: Pager) -> None:
 
     notification = await pager.phone.receive()
     assert notification["title"] == "backup is overdue"
+
+
+async def test_ping_url_pages_when_it_is_overdue(pager: Pager) -> None:
+    add_check = ("gateway", "token", "add", "backup", "--write=ops", "--kind=cron", "--expect=1s")
+    printed = await asyncio.to_thread(pager.alice.run_json, *add_check)
+    ping_path = re.findall(r"/v1/ping/[\w-]+", str(printed))[0]
+
+    await pager.gateway.get(ping_path)
+
+    notification = await pager.phone.receive()
+    assert "backup" in notification["title"]
+    assert "overdue" in notification["title"]
+    assert notification["requireInteraction"]

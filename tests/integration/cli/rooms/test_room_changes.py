@@ -8,8 +8,6 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.advice import follow
 from tests.support.cli import CliUser
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def dee(add_user: UserFactory, ada: CliUser, room: str) -> CliUser:

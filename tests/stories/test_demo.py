@@ -1,0 +1,38 @@
+"""`make demo` opens the web interface on sample data, and leaves nothing behind."""
+
+import json
+import re
+from pathlib import Path
+
+from tests.support.cli import CliUser
+from tests.support.directories import read_tree
+from tests.support.paths import ROOT
+from tests.support.polling import eventually
+from tests.support.processes import all_exited
+from tests.support.ui import call, session_for, wait_phase
+
+
+async def test_demo_shows_a_question_and_an_alert(tmp_path: Path) -> None:
+    [arguments] = re.findall(r"^demo:.*\n.*/unibus (.+)", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    newcomer = CliUser(tmp_path)
+    newcomer.environment |= {"BROWSER": "true", "TMPDIR": str(tmp_path)}
+
+    demo = newcomer.start(*arguments.split(), "--json")
+    assert demo.stdout is not None
+    printed = demo.stdout.readline()
+    assert printed, newcomer.finish(demo)
+
+    link = json.loads(printed)["url"].partition("&")[0]
+    async with session_for(link) as page:
+        await wait_phase(page, "ready")
+
+        async def needs_attention(text: str) -> bool:
+            return text in str(await call(page, "attention"))
+
+        await eventually(lambda: needs_attention("Deploy api 2.15 to production?"))
+        await eventually(lambda: needs_attention("Disk almost full"))
+
+    demo.terminate()
+    assert newcomer.finish(demo).status == 0
+    assert all_exited(tmp_path)
+    assert read_tree(tmp_path) == {}

@@ -11,9 +11,6 @@ SITE := build/site
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
 PACKAGES := tests/debian-packages.txt
 HOST_PACKAGES := tests/debian-packages-hosts.txt
-NOT_LONG := not slow and not large and not deploy and not chaos and not faults and not desktop and not container and not release and not agents
-# What `make test` collects. Importing all of tests/system, only to deselect it, would slow every worker's start.
-QUICK_PATHS = $(filter-out tests/system/,$(dir $(wildcard tests/*/__init__.py))) $(shell grep -rl --include='*.py' mark.smoke tests/system)
 # Containers often disable the bytecode cache, which would make every daemon that a test starts recompile unibus.
 export PYTHONDONTWRITEBYTECODE :=
 # These suites connect only to their own servers. Loading the system's certificates would slow every program they start.
@@ -64,12 +61,12 @@ run: $(RUNTIME) ## run a node, unibus-membershipd, in the foreground with defaul
 	@exec $(BIN)/unibus-membershipd
 
 test: $(TEST_TOOLS) ## unit tests, the main integration tests and a story for each feature; needs only Python and make
-	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3 -m "not system and not extended and $(NOT_LONG)" $(QUICK_PATHS)
+	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3
 
 test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "(system or extended) and $(NOT_LONG)"
+	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "(system or extended) and not long"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data, and the real coding agents; too long for CI
 	@tests/install-packages $(PACKAGES)
@@ -99,7 +96,7 @@ test-container: $(STAMP) ## build the image, and run it with and without Docker;
 	tests/system/platforms/with-docker $(BIN)/python -m pytest -m container tests/system/platforms/test_docker.py tests/system/platforms/test_image.py
 
 test-versions: $(RUNTIME) ## the quick tests with the lowest and the newest allowed dependencies; ARGS go to pytest
-	@PYTHON=$(BIN)/python tests/run-versions -m "not system and $(NOT_LONG)" $(or $(ARGS),-n 4 --dist worksteal)
+	@PYTHON=$(BIN)/python tests/run-versions -m "not system and not long" $(or $(ARGS),-n 4 --dist worksteal)
 
 test-compat: $(STAMP) ## run each released version against this one; needs root and a full git clone
 	@tests/install-packages $(HOST_PACKAGES)

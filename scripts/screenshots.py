@@ -294,7 +294,7 @@ def take_from_pages(directory: Path) -> None:
 
 def take_from_tests(directory: Path) -> None:
     """Run the tests that set up the guides' scenes, and save those pictures in `directory`."""
-    command = [sys.executable, "-m", "pytest", "-m", "", *(f"tests/system/ui/{test}" for test in FROM_TESTS)]
+    command = [sys.executable, "-m", "pytest", *(f"tests/system/ui/{test}" for test in FROM_TESTS)]
     with tempfile.TemporaryDirectory() as scratch:
         subprocess.run(command, cwd=ROOT, env=os.environ | {"UI_SCREENSHOTS": scratch}, check=True)
         for names in FROM_TESTS.values():

@@ -13,6 +13,8 @@ from hypothesis import HealthCheck, settings
 from tests.support import deadlines
 from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
+pytest_plugins = ["pytester", "tests.support.ownership", "tests.support.selection"]
+
 # A shell script's background jobs ignore these signals, and processes started by tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
@@ -37,14 +39,6 @@ def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 def pytest_collection() -> None:
     """Pause the garbage collector until `pytest_collection_finish`. It would only scan what stays alive."""
     gc.disable()
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests in tests/system, which `make test` leaves to `make test-system`."""
-    for item in items:
-        if item.nodeid.startswith("tests/system/") and not item.get_closest_marker("smoke"):
-            item.add_marker(pytest.mark.system)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -9,20 +9,20 @@ from tests.support.bus import RunningBus, run_bus_sync
 from tests.support.cli import CliUser
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningBus]:
     """A node with default settings, as `make run` starts it."""
     with run_bus_sync(tmp_path_factory.mktemp("node")) as bus:
         yield bus
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def alice(bus: RunningBus, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
     """The first admin."""
     return create_admin(bus, tmp_path_factory.mktemp("homes"))
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def bob(alice: CliUser) -> CliUser:
     """An ordinary user."""
     return invite(alice, "bob")

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -13,6 +14,7 @@ from typing import Any
 from click import NoSuchOption
 
 from tests.support import forkserver
+from tests.support.ownership import end_with_owner
 
 UNIBUS = Path(sys.executable).parent / "unibus"
 DAEMON = Path(sys.executable).parent / "unibus-membershipd"
@@ -31,19 +33,6 @@ class CommandResult:
     def json(self) -> list[Any]:
         """Standard output parsed as JSON lines."""
         return [json.loads(line) for line in self.out.splitlines()]
-
-
-# Notes on standard error that any successful command may print.
-_EXPECTED_NOTES = tuple(
-    start + note
-    for start in ("", '{"note": "')
-    for note in (
-        "first contact with bus ",
-        "the invite points to http://127.0.0.1:",
-        "these are only the last ",
-        "unanswered invitations: ",  # on a shared bus, those of another test
-    )
-)
 
 
 class CliUser:
@@ -69,8 +58,8 @@ class CliUser:
         return path
 
     def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        """Start a command with piped standard streams."""
-        return subprocess.Popen(
+        """Start a command with piped standard streams. The command is killed after the test, at the latest."""
+        process = subprocess.Popen(
             [self.program, *arguments],
             cwd=self.home,
             env=self.environment,
@@ -79,6 +68,8 @@ class CliUser:
             stderr=subprocess.PIPE,
             process_group=0,  # a signal must reach this command only
         )
+        end_with_owner(lambda: _kill_command(process))
+        return process
 
     def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
         """Wait for a started command to exit."""
@@ -104,10 +95,15 @@ class CliUser:
             return _build_result(status, *(path.read_bytes() for path in streams[1:]))
 
     def run_ok(self, *arguments: str | bytes, stdin: bytes = b"") -> str:
-        """Assert that a command succeeds without unexpected warnings, and return its output."""
+        """Assert that a command succeeds, and return its output. The command may print notes on standard error."""
         result = self.run(*arguments, stdin=stdin)
         assert result.status == 0, result
-        assert all(line.startswith(_EXPECTED_NOTES) for line in result.err.splitlines()), result
+        return result.out
+
+    def run_quiet(self, *arguments: str | bytes, stdin: bytes = b"") -> str:
+        """Like `run_ok`, where the test's subject is that the command prints no note or warning."""
+        result = self.run(*arguments, stdin=stdin)
+        assert (result.status, result.err) == (0, ""), result
         return result.out
 
     def run_json(self, *arguments: str, stdin: bytes = b"") -> list[Any]:
@@ -119,9 +115,17 @@ class CliUser:
         result = self.run(*arguments, stdin=stdin)
         assert result.status == status, result
         assert result.out == ""
-        (line,) = (line for line in result.err.splitlines() if not line.startswith(_EXPECTED_NOTES))
-        assert line.startswith("unibus: ")
+        *notes, line = result.err.splitlines()
+        assert line.startswith("unibus: "), result
+        assert not any(note.startswith("unibus: ") for note in notes), result
         return line.removeprefix("unibus: ")
+
+
+def _kill_command(process: subprocess.Popen[bytes]) -> None:
+    """Kill a command that still runs, with the programs that it started, and close its pipes."""
+    with suppress(BrokenPipeError), process:
+        if process.poll() is None:
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def _build_result(status: int, out: bytes, err: bytes) -> CommandResult:

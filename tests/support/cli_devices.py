@@ -84,7 +84,7 @@ def waiting(user: CliUser, field: str, *arguments: str) -> Iterator[tuple[Proces
 
 
 def succeed(user: CliUser, *arguments: str, stdin: bytes = b"") -> CommandResult:
-    """Assert that a command succeeds. Unlike `run_ok`, it may print notes."""
+    """Like `run_ok`, but return the notes on standard error too."""
     result = user.run(*arguments, stdin=stdin)
     assert result.status == 0, result
     return result

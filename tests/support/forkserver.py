@@ -16,6 +16,7 @@ from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
 from tests.support import deadlines
+from tests.support.ownership import end_with_owner
 from unibus.cli import context, start
 
 _CONTEXT = multiprocessing.get_context("forkserver")
@@ -42,6 +43,8 @@ def launch(
     settings = program, arguments, home, dict(environment), streams, deadlines.current
     process = _CONTEXT.Process(target=_run_child, args=settings)
     process.start()
+    if program == "unibus":
+        end_with_owner(lambda: wait(process, timeout=0))
     for stream in streams:
         if isinstance(stream, Connection):
             stream.close()

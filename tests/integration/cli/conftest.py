@@ -21,14 +21,14 @@ RoomFactory = Callable[[], str]
 _room_numbers = count()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningBus]:
     """The shared daemon."""
     with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         yield daemon
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def ada(daemon: RunningBus, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
     """The bus's first admin, on her second device."""
     ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)

@@ -32,7 +32,7 @@ def test_direct_message(add_user: UserFactory) -> None:
     bob, cyd = add_user("bob-direct"), add_user("cyd-direct")
     assert "bob-direct has not accepted" in cyd.run("send", "@bob-direct", "hi").err
     assert "cyd-direct invited you" in bob.run_error("tail", "@cyd-direct", "--no-follow")
-    bob.run_ok("send", "@cyd-direct", "hello")
+    bob.run_quiet("send", "@cyd-direct", "hello")
     for reader, name in ((bob, "@cyd-direct"), (cyd, "@bob-direct")):
         lines = reader.run_ok("tail", name, "-n", "2", "--no-follow").splitlines()
         assert [line.split()[-1] for line in lines] == ["hi", "hello"]

@@ -141,13 +141,13 @@ def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_u
     ada.run_ok("room", "add", room, "grace-gone")
     (room_id,) = (entry["room"] for entry in grace.run_json("room", "list"))
     ada.run_ok("room", "remove", room, "grace-gone")
-    assert grace.run_json("room", "list") == []  # and no warning
+    assert grace.run_quiet("--json", "room", "list") == ""
     expected_error = f"you are no longer in the room {room!r}"
     assert grace.run_error("send", room_id, "hello") == expected_error
     ada.run_ok("room", "add", room, "grace-gone")
     assert [entry["name"] for entry in grace.run_json("room", "list")] == [room]
     grace.run_ok("room", "leave", room)
-    assert grace.run_json("room", "list") == []
+    assert grace.run_quiet("--json", "room", "list") == ""
     assert grace.run_error("room", "show", room_id) == expected_error
 
 

@@ -9,7 +9,7 @@ from unibus import sync
 from unibus.testing import TemporaryBus
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemporaryBus]:
     with TemporaryBus(tmp_path_factory.mktemp("bus")) as bus:
         yield bus

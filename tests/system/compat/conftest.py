@@ -20,7 +20,7 @@ def old(request: pytest.FixtureRequest) -> Path:
     return build_release(request.param)
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def next_process() -> Iterator[Executor]:
     with next_client_process() as process:
         yield process

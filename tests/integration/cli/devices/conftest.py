@@ -23,7 +23,7 @@ class Machine(CliUser):
 MachineFactory = Callable[..., Machine]
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
     with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         root = CliUser(tmp_path_factory.mktemp("root"), daemon.url)

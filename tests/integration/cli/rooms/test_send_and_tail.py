@@ -327,3 +327,15 @@ def test_send_reply(ada: CliUser, room: str) -> None:
     assert "needs a message id" in ada.run_error("send", room, "--reply-to", question["position"], "yes", status=2)
     ada.run_ok("send", room, "--reply-to", question["id"], "yes")
     assert [message.get("reply_to") for message in ada.run_json("tail", room, "--no-follow")] == [None, question["id"]]
+
+
+def test_everyday_commands_print_no_notes(ada: CliUser, room: str) -> None:
+    """cron mails whatever a job prints on standard error."""
+    ada.write("report.txt", "all is well")
+    ada.run_quiet("send", room, "hello")
+    ada.run_quiet("send", room, "--file", "report.txt", "today's report")
+    ada.run_quiet("tail", room, "--no-follow")
+    ada.run_quiet("room", "show", room)
+    ada.run_quiet("room", "list")
+    ada.run_quiet("user", "list")
+    ada.run_quiet("whoami")

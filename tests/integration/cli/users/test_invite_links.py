@@ -80,7 +80,7 @@ def test_hosted_user_is_marked_until_and_after_moving_out(
         assert terminal.finish() == 0
     assert mark in succeed(ada, "tail", family, "--no-follow").err
     assert succeed(ada, "tail", other, "--no-follow").err == ""
-    ada.run_ok("send", later, "so far private")
+    ada.run_quiet("send", later, "so far private")
     with on_terminal(ada, "tail", later) as terminal:
         terminal.wait_for("so far private")
         succeed(ada, "room", "add", later, "gran")

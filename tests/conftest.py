@@ -53,6 +53,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         deadlines.select("long")
 
 
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> object:
+    """Run a test that changes its module's bus as if it were the last test, so that the next one gets new fixtures."""
+    if nextitem is not None and item.get_closest_marker("changes_bus"):
+        return item.ihook.pytest_runtest_protocol(item=item, nextitem=None)
+    return None
+
+
 def pytest_collection_finish() -> None:
     """Spare the garbage collector the whole suite. Scanning it stalls an in-process broker past its login timeout."""
     gc.collect()

@@ -26,8 +26,7 @@ from tests.support.builders import identity
 from tests.support.bus import run_bus
 from tests.support.gateway import AppBus, populate, run_gateway, serve_gateway
 from tests.support.pki import LocalCA
-from unibus import Alert, Profile, Room, connect
-from unibus.apps._sources.tokens import open_tokens
+from unibus import Alert, Room, connect
 from unibus.apps._web import LIMITS
 
 
@@ -48,9 +47,6 @@ def gateway(app_bus: AppBus) -> Iterator[Gateway]:
     with run_gateway(app_bus.app, "--max-upload", "500K", "--timeout", "60", "--rate", "1000") as url:
         assert url.startswith("http://127.0.0.1:")
         yield Gateway(url, app_bus.add_token("writer", "--write", "ops"), app_bus.add_token("reader", "--read", "ops"))
-    tokens = open_tokens(Profile("app", app_bus.url, app_bus.app.identity))
-    for name in ("writer", "reader"):  # a worker can return to this module with the same bus
-        tokens.revoke(name)
 
 
 @pytest.fixture
@@ -231,6 +227,7 @@ async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus,
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     async def open_alerts() -> list[tuple[str | None, str]]:
         states = (await ops.open_items(start)).alerts.values()
@@ -260,6 +257,7 @@ async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, 
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_the_stream_keeps_series_apart(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     phone = bearer(app_bus.add_token("subscriber", "--read=ops", "--write=ops"))
 
@@ -339,6 +337,7 @@ async def test_refusals_are_counted_and_logged(
     assert "tk_" not in caplog.text
 
 
+@pytest.mark.changes_bus
 async def test_gotify(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
     form = aiohttp.FormData({"title": "Backup", "message": "failed", "priority": "9"}, default_to_multipart=True)
     fields = {"title": "Backup", "message": "failed", "priority": 9}
@@ -482,6 +481,7 @@ async def test_revocation_ends_requests_in_flight(http: aiohttp.ClientSession, a
         assert await read_event(response) is None
 
 
+@pytest.mark.changes_bus
 async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: AppBus) -> None:
     async with connect(app_bus.url, app_bus.ada) as client:
         await client.admin.add_user("eve", identity("eve").card(), "admin")

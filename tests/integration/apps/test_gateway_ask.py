@@ -26,6 +26,8 @@ from unibus.apps._sources.tokens import Token, TokenStore
 from unibus.apps.gateway import access
 from unibus.apps.gateway.routes import ask
 
+pytestmark = pytest.mark.changes_bus
+
 ASK = "/v1/ask/ops?from=ada"
 LONG_NAME = "deploy" * 20
 
@@ -56,9 +58,6 @@ async def story(app_bus: AppBus) -> AsyncIterator[Story]:
         story = Story(app_bus, room)
         async with aclosing(story.messages):
             yield story
-        for token in story.tokens.list():
-            if room.id in (token.read | token.write).values():
-                story.tokens.revoke(token.name)
 
 
 def post(

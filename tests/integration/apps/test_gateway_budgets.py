@@ -22,6 +22,8 @@ from unibus.apps._sources.tokens import Budget
 from unibus.apps.gateway import budgets, checks, overruns
 from unibus.server.broker.stream.disk import disk_usage
 
+pytestmark = pytest.mark.changes_bus
+
 SMALL = Budget(messages=40_000, files=200_000)
 LONG_TEXT = "x" * 30_000  # fits once
 URGENT = {"Priority": "5"}
@@ -34,8 +36,6 @@ async def source(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
         source = await add_source(app_bus, ada)
         source.gateway.tokens.set_budget(source.name, SMALL)
         yield source
-        if any(token.name == source.name for token in source.gateway.tokens.list()):
-            await source.gateway.revoke(source.name)
 
 
 @pytest.fixture

@@ -23,13 +23,14 @@ from unibus.apps._sources.status import Activity
 from unibus.apps._web import serve
 from unibus.errors import ConstraintError, UnavailableError
 
+pytestmark = pytest.mark.changes_bus
+
 DAY = 24 * HOUR
 NO_BUS = "http://127.0.0.1:1"
 
 
 @pytest.fixture(autouse=True)
-def clock(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> CheckClock:
-    delete_gateway_files(app_bus)
+def clock(monkeypatch: pytest.MonkeyPatch) -> CheckClock:
     return CheckClock(monkeypatch)
 
 

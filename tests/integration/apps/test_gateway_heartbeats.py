@@ -26,6 +26,7 @@ from unibus.crypto.roomkey import seal_to
 from unibus.errors import VerificationError
 
 
+@pytest.mark.changes_bus
 async def test_ping_url(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps._sources.check_rules.FAILURE_INTERVAL", 0)
     async with connect(app_bus.url, app_bus.ada) as ada:
@@ -99,6 +100,7 @@ async def test_publishing_counts_and_resolves_nothing(app_bus: AppBus) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_a_dead_gateway_is_overdue_in_its_own_room_only(
     app_bus: AppBus, ops: Room, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

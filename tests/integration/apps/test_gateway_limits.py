@@ -44,6 +44,7 @@ async def start_request(
         yield reader, writer
 
 
+@pytest.mark.changes_bus
 async def test_slow_bodies_block_only_their_own_secret(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access, "MAX_LOAD", 1)
     async with connect(app_bus.url, app_bus.ada) as ada:
@@ -162,6 +163,7 @@ async def test_a_full_quota_asks_senders_to_retry(tmp_path: Path) -> None:
                 assert len(await source.room.blobs()) == 1
 
 
+@pytest.mark.changes_bus
 async def test_the_gateway_does_not_sign_the_nodes_reason_for_refusing_a_file(app_bus: AppBus, ops: Room) -> None:
     token = app_bus.add_token("uploader", "--write", "ops")
     with patch.object(Room, "put_blob", side_effect=QuotaExceededError("visit evil.example")):

@@ -20,6 +20,8 @@ from tests.support.users import add_moved_user
 from unibus import connect
 from unibus.apps.gateway import health
 
+pytestmark = pytest.mark.changes_bus
+
 
 async def test_token_works_only_where_its_user_is_a_member(app_bus: AppBus) -> None:
     async with connect(app_bus.url, app_bus.ada) as ada:

@@ -52,6 +52,7 @@ async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "")
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_message_from_a_revoked_device_is_marked(
     app_bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
 ) -> None:
@@ -66,6 +67,7 @@ async def test_message_from_a_revoked_device_is_marked(
     assert [(event["message"], event.get("revoked")) for event in events] == [("forged", True), ("genuine", None)]
 
 
+@pytest.mark.changes_bus
 async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     a, b = rooms
     for topic, headers, status in [(a.name, {"Authorization": ""}, 401), ("ops", {}, 403), (a.name, {}, 200)]:
@@ -95,6 +97,7 @@ async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> N
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     """A client resumes all topics from its last id, so an overtaken message would be lost."""
     topics = ",".join(room.name for room in rooms)
@@ -111,6 +114,7 @@ async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: l
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     room, numbers = rooms[0], [str(number) for number in range(120)]
     await asyncio.gather(*map(room.send, numbers))
@@ -136,6 +140,7 @@ async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_long_message_links_to_its_text(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     await rooms[0].send("é" * 100_000)
     (event,) = await poll(phone, rooms[0].name)
@@ -157,6 +162,7 @@ async def test_keepalives_until_revocation(app_bus: AppBus, monkeypatch: pytest.
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     path = f"/{rooms[0].name},{rooms[1].name}/json"
     responses = await asyncio.gather(*(phone.get(path) for _ in range(35)))

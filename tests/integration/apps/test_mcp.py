@@ -364,6 +364,7 @@ async def test_decline_reason_is_data_from_its_sender(app_bus: AppBus) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path: Path) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada) as ada:
         await ada.devices.add("stolen", laptop := new_identity(tmp_path / "laptop.nk"))

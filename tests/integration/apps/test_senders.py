@@ -19,6 +19,8 @@ from unibus.apps.pager.rules.notification import Notification, Reason
 from unibus.apps.ui.views.local_keys import LocalKeys
 from unibus.apps.ui.views.messages import message_views
 
+pytestmark = pytest.mark.changes_bus
+
 JPEG = b"\xff\xd8\xff\xe0\x00\x10JFIF" + bytes(100)
 OUTPUT = "".join(f"saved photo {number}\n" for number in range(2000)) + "\x1b[31mFatal: no space left\x1b[0m\n"
 OUTPUT_END = "…saved photo 1998\nsaved photo 1999\nFatal: no space left"
@@ -252,10 +254,8 @@ def read_card(message: Message, client: Client) -> str:
 
 
 @pytest.fixture
-async def source(app_bus: AppBus, ada: Client) -> AsyncIterator[Source]:
-    source = await add_source(app_bus, ada)
-    yield source
-    source.gateway.tokens.revoke(source.name)
+async def source(app_bus: AppBus, ada: Client) -> Source:
+    return await add_source(app_bus, ada)
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=list(CASES))

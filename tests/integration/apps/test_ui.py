@@ -135,6 +135,7 @@ async def test_retry_finds_a_stored_message_but_not_an_imitation(http: ClientSes
     assert [message["summary"] for message in results] == ["stored again", "Stored by bob", "Stored by ada"]
 
 
+@pytest.mark.changes_bus
 async def test_preferences_persist_and_revocation_shows(http: ClientSession, bus: BusEndpoint, tmp_path: Path) -> None:
     account = account_of("carol", bus.url, tmp_path)
     async with serve_ui(account) as first, session_for(first) as carol:

@@ -86,6 +86,7 @@ async def test_this_device_cannot_be_revoked(http: ClientSession) -> None:
     assert "is this device" in await fail(http, "devices/revoke", names=[name])
 
 
+@pytest.mark.changes_bus
 async def test_withdrawn_token_ends_the_wait(http: ClientSession) -> None:
     token = (await call(http, "devices/invite", name="tablet", url=" "))["token"]
     assert [invite for invite in await call(http, "invites") if invite["role"] == "device"] == []
@@ -93,6 +94,7 @@ async def test_withdrawn_token_ends_the_wait(http: ClientSession) -> None:
     assert "invite-revoked" in await fail(http, "devices/wait", token=token)
 
 
+@pytest.mark.changes_bus
 async def test_admin_changes_accept_the_code(http: ClientSession, bus: BusEndpoint) -> None:
     await call(http, "invites", role="admin", ttl=60, recovery_code=CODE)
     async with bus.connect_as("ada") as ada:
@@ -102,6 +104,7 @@ async def test_admin_changes_accept_the_code(http: ClientSession, bus: BusEndpoi
     assert (await call(http, "directory/revoke_user", handle="dan", recovery_code=CODE))["handle"] == "dan"
 
 
+@pytest.mark.changes_bus
 async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_path: Path) -> None:
     account = account_of("carol", bus.url, tmp_path)
     code = new_recovery_code()  # other tests need OTHER_CODE to stay unregistered
@@ -120,6 +123,7 @@ async def test_notice_outlasts_restarts_until_confirmed(bus: BusEndpoint, tmp_pa
     assert not any(code[:11].encode() in content for content in read_tree(tmp_path).values())
 
 
+@pytest.mark.changes_bus
 async def test_link_token_needs_its_own_form_and_an_answer(
     http: ClientSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,11 +146,13 @@ async def test_link_token_needs_its_own_form_and_an_answer(
         ("http://bus.example ", "http://bus.example"),
     ],
 )
+@pytest.mark.changes_bus
 async def test_address_needs_no_scheme(http: ClientSession, typed: str, url: str) -> None:
     invite = await call(http, "invites", role="member", ttl=60, url=typed)
     assert read_token(invite["token"]).url.rstrip("/") == url
 
 
+@pytest.mark.changes_bus
 async def test_token_is_found_in_pasted_text(http: ClientSession) -> None:
     token = (await call(http, "devices/invite", name="tablet", url="bus.example"))["token"]
     expected, lines = await call(http, "setup/link", token=token), textwrap.wrap(token, 60, break_on_hyphens=False)

@@ -39,7 +39,7 @@ from unibus.model.characters import MAX_QUESTION_CHARS
 from unibus.model.headers import TextWithMembers
 from unibus.profiles import accept_rollback
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 OWN_ROUTES = [("GET", "session"), ("POST", "subscribe"), ("GET", "phone-check"), ("POST", "browsers/add")]
 ROUTES = [(route.method, route.path.removeprefix("/api/")) for route in routes] + OWN_ROUTES
 ADDRESSES = (f"10.0.{number // 250}.{number % 250}" for number in range(10_000))

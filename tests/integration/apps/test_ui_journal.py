@@ -18,7 +18,7 @@ from unibus.apps.pager.phones.journal import MAX_DAILY_ENTRIES
 from unibus.profiles import load_profile
 
 __all__ = ["site"]
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 
 
 async def find_room(site: Site, name: str = "alerts") -> str:

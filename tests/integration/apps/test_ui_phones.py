@@ -82,6 +82,7 @@ async def redeem(ui: Interface, code: str, address: str) -> int:
     return await status(await ui.browser(), "POST", "/api/pair", headers=headers)
 
 
+@pytest.mark.changes_bus
 async def test_stranger_gets_only_the_page(ui: Interface, phone: ClientSession, bus: BusEndpoint) -> None:
     code = (await call(ui.local, "phones/pair", name="waiting"))["code"]
     saved = b"".join(read_tree(bus.data_dir.parent / "ada").values()).decode(errors="replace")
@@ -105,6 +106,7 @@ async def test_stranger_gets_only_the_page(ui: Interface, phone: ClientSession, 
     assert await status(ui.local, "GET", "/api/invites", headers=headers) == 401
 
 
+@pytest.mark.changes_bus
 async def test_code_works_once_and_cannot_be_guessed(ui: Interface, monkeypatch: pytest.MonkeyPatch) -> None:
     replaced, code, late = [(await call(ui.local, "phones/pair", name=name))["code"] for name in ("a", "a", "b")]
     guesses = [await redeem(ui, "0" * 12, f"10.0.0.{number}, 192.0.2.1") for number in range(3 * ATTEMPT_BURST)]
@@ -118,6 +120,7 @@ async def test_code_works_once_and_cannot_be_guessed(ui: Interface, monkeypatch:
     assert await redeem(ui, late, "192.0.2.2") == 401
 
 
+@pytest.mark.changes_bus
 async def test_cookie_is_sent_again_only_once_a_month(phone: ClientSession, monkeypatch: pytest.MonkeyPatch) -> None:
     async def cookies_at(day: int) -> list[str]:
         clock = type("Clock", (), {"time": lambda: time.time() + day * 86400})
@@ -129,6 +132,7 @@ async def test_cookie_is_sent_again_only_once_a_month(phone: ClientSession, monk
     assert [await cookies_at(day) for day in (0, 29, 31, 32, 62)] == [[], [], renewed, [], renewed]
 
 
+@pytest.mark.changes_bus
 async def test_other_website_cannot_use_the_cookie(ui: Interface, phone: ClientSession) -> None:
     """SameSite does not stop a sibling subdomain or another port, and their images and links have no Origin."""
     code = (await call(ui.local, "phones/pair", name="tablet"))["code"]
@@ -144,6 +148,7 @@ async def test_other_website_cannot_use_the_cookie(ui: Interface, phone: ClientS
     assert await status(without_origin, "POST", "/api/preview", json={"text": ""}) == 403
 
 
+@pytest.mark.changes_bus
 async def test_member_cannot_get_active_content_served(ui: Interface, phone: ClientSession) -> None:
     room = await call(ui.local, "rooms", name="files")
     files = f"/api/rooms/{room}/files"
@@ -208,6 +213,7 @@ async def test_thief_cannot_do_more_through_them(ui: Interface, phone: ClientSes
     assert await status(phone, "POST", f"/api/invitations/{direct.id}/accept") == 200
 
 
+@pytest.mark.changes_bus
 async def test_unpairing_ends_requests_in_flight(ui: Interface, phone: ClientSession) -> None:
     room, thief = await call(ui.local, "rooms", name="uploads"), await ui.pair("lost")
     started = asyncio.Event()
@@ -232,6 +238,7 @@ async def test_unpairing_ends_requests_in_flight(ui: Interface, phone: ClientSes
             pass
 
 
+@pytest.mark.changes_bus
 async def test_revocation_ends_all_for_good(bus: BusEndpoint, tmp_path: Path) -> None:
     account = account_of("dave", bus.url, tmp_path)
     assert account.profile is not None
@@ -257,6 +264,7 @@ async def test_revocation_ends_all_for_good(bus: BusEndpoint, tmp_path: Path) ->
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 async def test_commands_refuse_what_is_unsafe(bus: BusEndpoint, tmp_path: Path) -> None:
     carol, profile = CliUser(tmp_path, bus.url), account_of("carol", bus.url, tmp_path).profile
     assert profile is not None

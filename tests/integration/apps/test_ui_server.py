@@ -265,6 +265,7 @@ async def test_first_run_leaves_no_secret_and_no_link(site: Site) -> None:
         assert client.devices.is_recovery_code(site.code)
 
 
+@pytest.mark.changes_bus
 async def test_only_an_administrator_has_its_routes(site: Site) -> None:
     phone = await site.add_phone(site.owner, "plain")
     gran = await site.host(site.owner, "gran")
@@ -283,6 +284,7 @@ async def test_only_an_administrator_has_its_routes(site: Site) -> None:
     await call(gran, f"rooms/{room}/add", handle="ada")
 
 
+@pytest.mark.changes_bus
 async def test_administrator_cannot_gain_more(site: Site) -> None:
     async with connect(profile=site.server.profile) as ada:
         admin_invite = await ada.admin.invite_user("admin", handle="boss", recovery_code=site.code)
@@ -312,6 +314,7 @@ async def test_administrator_cannot_gain_more(site: Site) -> None:
         assert ada.admin.directory.sequence == head
 
 
+@pytest.mark.changes_bus
 async def test_thief_is_announced_and_undone(site: Site) -> None:
     phone = await site.add_phone(site.owner, "pocket")
     subscriber = await subscribe(phone, site.service)
@@ -380,6 +383,7 @@ async def test_thief_is_announced_and_undone(site: Site) -> None:
     await eventually(is_told)
 
 
+@pytest.mark.changes_bus
 async def test_thiefs_accomplice_is_removed_from_rooms(site: Site) -> None:
     async def review(browser: ClientSession, name: str, *, revoke: bool) -> tuple[list[str], list[str]]:
         await call(browser, "phones/unpair", name=name)
@@ -411,6 +415,7 @@ async def test_thiefs_accomplice_is_removed_from_rooms(site: Site) -> None:
         assert (await call(site.owner, "phones"))["to_review"] == []
 
 
+@pytest.mark.changes_bus
 async def test_disconnecting_does_not_avoid_the_announcement(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     thief = await site.pair_administrator("hasty")
     done = asyncio.Event()
@@ -440,6 +445,7 @@ async def test_disconnecting_does_not_avoid_the_announcement(site: Site, monkeyp
     assert (await call(site.owner, "announcements"))[-1]["text"] == "hasty invited quiet"
 
 
+@pytest.mark.changes_bus
 async def test_hosted_user_is_told_of_a_new_browser_and_signs_it_out(site: Site) -> None:
     aunt = await site.host(site.owner, "aunt")
     async with aunt.post("/api/browsers/add") as response:  # in a minute with the unlocked phone
@@ -457,6 +463,7 @@ async def test_hosted_user_is_told_of_a_new_browser_and_signs_it_out(site: Site)
     assert await attempt(aunt, "session") == (401, {"error": "signed-out", "message": "You signed out."})
 
 
+@pytest.mark.changes_bus
 async def test_unsigned_rejection_signs_nobody_out(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     async def reject(*_arguments: object, **_options: object) -> None:
         raise UnknownUserError

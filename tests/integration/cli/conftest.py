@@ -1,4 +1,4 @@
-"""One daemon shared by the CLI tests. `ada` is its first admin; tests add their own users."""
+"""A bus for each module of CLI tests. `ada` is its first admin."""
 
 import asyncio
 import secrets
@@ -23,7 +23,7 @@ _room_numbers = count()
 
 @pytest.fixture(scope="module")
 def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningBus]:
-    """The shared daemon."""
+    """The module's daemon."""
     with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         yield daemon
 

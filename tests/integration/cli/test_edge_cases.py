@@ -123,6 +123,7 @@ def test_closed_stdin_reads_as_empty(cli_user: CliUser) -> None:
     assert result.stderr.startswith(b"unibus: this is not an invite")
 
 
+@pytest.mark.changes_bus
 def test_loopback_invite_warns(ada: CliUser) -> None:
     local, remote = ada.run("user", "invite"), ada.run("user", "invite", "--public-url", "http://bus.example:8470")
     assert (local.status, remote.status) == (0, 0)
@@ -132,6 +133,7 @@ def test_loopback_invite_warns(ada: CliUser) -> None:
     assert remote.err == ""
 
 
+@pytest.mark.changes_bus
 def test_join_accepts_whole_invite_line(ada: CliUser, tmp_path: Path) -> None:
     line = ada.run_ok("user", "invite")
     assert (
@@ -140,6 +142,7 @@ def test_join_accepts_whole_invite_line(ada: CliUser, tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_unencodable_characters_are_escaped(ada: CliUser, tmp_path: Path) -> None:
     latin = CliUser(tmp_path / "latin", ada.environment["UNIBUS_URL"])
     latin.environment |= {"UNIBUS_IDENTITY": str(ada.identity), "PYTHONIOENCODING": "latin-1"}

@@ -7,7 +7,7 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from tests.support.gateway import run_gateway
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
 
 
 def test_tokens_send_as_the_gateways_own_user(ada: CliUser, add_user: UserFactory) -> None:

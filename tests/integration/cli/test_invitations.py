@@ -5,7 +5,7 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from unibus.client._config.identity_file import state_path
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
 
 
 def test_accept_and_decline(add_user: UserFactory) -> None:

@@ -62,6 +62,7 @@ def run_on_terminal(cli_user: CliUser, *arguments: str) -> tuple[str, str]:
     return result.stdout.decode(), screen.decode()
 
 
+@pytest.mark.changes_bus
 def test_join_suggestion_resists_shell_injection(ada: CliUser, outsider: CliUser) -> None:
     (invite,) = ada.run_json("user", "invite", "--handle", "jim")
     honest = read_token(invite["token"])
@@ -114,6 +115,7 @@ async def test_wait_notice_is_printed_once(tmp_path: Path) -> None:
     assert screen.count(detail) == 1
 
 
+@pytest.mark.changes_bus
 def test_ask_prints_reply(ada: CliUser, add_user: UserFactory, room: str) -> None:
     hal = add_user("hal")
     ada.run_ok("room", "add", room, "hal")

@@ -13,6 +13,7 @@ def card(cli_user: CliUser) -> str:
     return cli_user.run_ok("identity", "show", "--card").strip()
 
 
+@pytest.mark.changes_bus
 def test_add_and_list_user(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     outsider.write("me.card", card(outsider))
@@ -44,6 +45,7 @@ def test_unknown_user_gets_instructions(outsider: CliUser) -> None:
     )
 
 
+@pytest.mark.changes_bus
 def test_member_cannot_manage_users(add_user: UserFactory, outsider: CliUser) -> None:
     grace = add_user("grace-m")
     outsider.run_ok("identity", "new")
@@ -59,6 +61,7 @@ def test_rejects_invalid_handle(ada: CliUser, outsider: CliUser, handle: str) ->
     assert output == "a handle must be 1 to 32 characters of a-z 0-9 . _ - and start with a letter or digit"
 
 
+@pytest.mark.changes_bus
 def test_rejects_duplicate_handle_or_identity(ada: CliUser, add_user: UserFactory, outsider: CliUser) -> None:
     grace = add_user("grace-t")
     outsider.run_ok("identity", "new")
@@ -67,6 +70,7 @@ def test_rejects_duplicate_handle_or_identity(ada: CliUser, add_user: UserFactor
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
     good = card(outsider)
@@ -87,6 +91,7 @@ def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-r")
     grace.run_ok("room", "list")
@@ -101,12 +106,14 @@ def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     assert ada.run_error("user", "revoke", "nobody") == "there is no user 'nobody': see unibus user list"
 
 
+@pytest.mark.changes_bus
 def test_self_revocation(ada: CliUser, add_user: UserFactory) -> None:
     assert add_user("gina").run_ok("user", "revoke", "gina").startswith("revoked gina; ")
     assert "gina" not in ada.run_ok("user", "list")
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
     add_user("grace-o")
     lines = ada.run_ok("room", "create", "ops").splitlines()
@@ -136,6 +143,7 @@ def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-gone")
     ada.run_ok("room", "add", room, "grace-gone")
@@ -152,6 +160,7 @@ def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_u
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-n")
     for command in (["show"], ["add", "ada"], ["remove", "ada"]):
@@ -162,6 +171,7 @@ def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) ->
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-twin")
     ids = [creator.run_json("room", "create", "twins")[0]["room"] for creator in (grace, ada)]
@@ -202,6 +212,7 @@ def test_health_summary_and_json(outsider: CliUser) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: str) -> None:
     add_user("json-fay")
     ada.run_ok("room", "add", room, "json-fay")

@@ -1,4 +1,4 @@
-"""One bus for the tests of bots, the blocking client and the examples."""
+"""A bus for each module that tests bots, the blocking client and the examples."""
 
 import secrets
 from collections.abc import Iterator

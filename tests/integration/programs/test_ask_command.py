@@ -16,6 +16,8 @@ from tests.support.questions import DISGUISED, LOOKALIKE_CODE, LOOKALIKE_WARNING
 from unibus.model.questions import compose_text
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.changes_bus
+
 
 @pytest.fixture
 def script(bus: TemporaryBus, handle: str, tmp_path_factory: pytest.TempPathFactory) -> CliUser:

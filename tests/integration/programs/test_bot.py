@@ -21,7 +21,7 @@ from unibus.client._config.identity_file import new_identity
 from unibus.errors import CursorInUseError, InvalidInputError, ReplyTimeoutError, RequestDeclinedError, UnknownUserError
 from unibus.testing import TemporaryBus
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
 
 TIMEOUT = 60
 FAILED = "The command {} failed or timed out. The bot's log has the details."

@@ -52,6 +52,7 @@ def test_every_example_is_tested() -> None:
 
 
 @pytest.mark.parametrize("name", OUTPUT)
+@pytest.mark.changes_bus
 def test_script_runs_twice(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     for _ in range(2):
         runpy.run_path(str(EXAMPLES / name))
@@ -64,6 +65,7 @@ def test_thermometer(bus: TemporaryBus, capsys: pytest.CaptureFixture[str]) -> N
     assert capsys.readouterr().out == "temperature 21.5\nbob declined the request: unknown sensor\n"
 
 
+@pytest.mark.changes_bus
 async def test_password_goes_to_one_person_once(
     bus: TemporaryBus, handle: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -21,6 +21,8 @@ from unibus.apps.hook.transcript import POLL_SECONDS
 from unibus.apps.pager.phones.pairing import hosted_directory
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.changes_bus
+
 BASH = load_recordings()["claude PermissionRequest Bash"]
 SHELL = load_recordings()["gemini BeforeTool run_shell_command"]
 

@@ -64,6 +64,7 @@ def installed(handler: logging.Handler) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("logger", ["unibus.client", "another.library"])
+@pytest.mark.changes_bus
 def test_a_logging_handler_can_send_while_the_client_logs(room: sync.Room, logger: str) -> None:
     async def warn() -> None:  # as the client does during an outage
         logging.getLogger(logger).warning("from the loop")
@@ -81,12 +82,14 @@ def test_a_logging_handler_can_send_while_the_client_logs(room: sync.Room, logge
     assert received == ["from the program", "from the loop", "from its pool"]
 
 
+@pytest.mark.changes_bus
 def test_a_callback_cannot_block_on_its_client(room: sync.Room, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("data")
     with pytest.raises(InvalidInputError, match="callbacks"):
         room.put_blob(tmp_path / "file", "file", progress=lambda *_: room.signal("progress"))
 
 
+@pytest.mark.changes_bus
 def test_closing_fails_the_calls_of_other_threads(bus: TemporaryBus, handle: str) -> None:
     started = threading.Event()
 
@@ -101,6 +104,7 @@ def test_closing_fails_the_calls_of_other_threads(bus: TemporaryBus, handle: str
         call.result()
 
 
+@pytest.mark.changes_bus
 def test_pickling(room: sync.Room) -> None:
     room.send("hello")
     with pytest.raises(TypeError, match="connect in the other process"):
@@ -114,6 +118,7 @@ def test_pickling(room: sync.Room) -> None:
     assert texts(room) == []
 
 
+@pytest.mark.changes_bus
 async def test_an_asyncio_client_refuses_another_loop(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     async with unibus.connect(profile=bus.profile(handle)) as client:
         own = await client.room(room.name)
@@ -150,6 +155,7 @@ def test_bot_runs_outside_the_main_thread(bus: TemporaryBus) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_fork(run: Run, room: sync.Room) -> None:
     result = run("""
         import gc, os, sys
@@ -174,6 +180,7 @@ def test_fork(run: Run, room: sync.Room) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_signals_and_shutdown(run: Run, room: sync.Room) -> None:
     result = run("""
         import atexit, io, signal, threading
@@ -212,6 +219,7 @@ def test_signals_and_shutdown(run: Run, room: sync.Room) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_room_handler_with_dict_config_fork_and_exit(run: Run, room: sync.Room) -> None:
     result = run("""
         import logging.config, multiprocessing
@@ -233,6 +241,7 @@ def test_room_handler_with_dict_config_fork_and_exit(run: Run, room: sync.Room) 
     assert (sorted(texts(room)), result.stderr) == (["child", "first", "last"], "")
 
 
+@pytest.mark.changes_bus
 def test_room_handler_reports_dropped_records(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     handler = RoomHandler(room.name, profile=bus.profile(handle), capacity=2, flush_timeout=30)
     with installed(handler):
@@ -245,6 +254,7 @@ def test_room_handler_reports_dropped_records(bus: TemporaryBus, room: sync.Room
     assert notice.startswith("2 log records were dropped")
 
 
+@pytest.mark.changes_bus
 def test_room_handler_sends_alerts(
     bus: TemporaryBus, room: sync.Room, handle: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -279,6 +289,7 @@ def test_room_handler_prints_a_wrong_room(bus: TemporaryBus, capsys: pytest.Capt
 
 @pytest.mark.system
 @pytest.mark.parametrize("call", ["use_lock()", "await asyncio.to_thread(use_lock)"], ids=["loop", "pool"])
+@pytest.mark.changes_bus
 def test_a_fork_inherits_no_lock_that_the_clients_threads_hold(run: Run, call: str) -> None:
     result = run(f"""
         import asyncio, os, threading, time

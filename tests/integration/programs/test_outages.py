@@ -20,6 +20,8 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import AccessError, UnibusError
 from unibus.testing import TemporaryBus
 
+pytestmark = pytest.mark.changes_bus
+
 COMMANDS = [("tail", "ops"), ("audit", "--follow"), ("mcp", "--room", "ops"), ("gateway", "--port", "0")]
 
 

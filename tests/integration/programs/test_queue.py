@@ -32,7 +32,7 @@ from unibus.model.room.deletions import Deletions
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
 
 TIMEOUT = 60
 Open = Callable[[str], Awaitable[Room]]

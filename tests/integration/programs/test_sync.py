@@ -13,12 +13,14 @@ from unibus.errors import InvalidInputError, KeyStoreError, RequestError
 from unibus.testing import TemporaryBus
 
 
+@pytest.mark.changes_bus
 def test_threads_share_a_client(room: sync.Room) -> None:
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(room.send, "abcdefgh"))
     assert sorted(message.text for message in room.messages("start", follow=False)) == list("abcdefgh")
 
 
+@pytest.mark.changes_bus
 async def test_works_inside_an_event_loop_and_closes(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     with sync.connect(profile=bus.profile(handle)) as client:
         (own_room,) = client.rooms()
@@ -38,6 +40,7 @@ def test_failed_connect_leaves_no_thread(bus: TemporaryBus) -> None:
     assert set(threading.enumerate()) <= before
 
 
+@pytest.mark.changes_bus
 def test_messages_reply_and_delete(room: sync.Room) -> None:
     receipt = room.send_nowait("password").result()
     (message,) = room.history()
@@ -50,6 +53,7 @@ def test_messages_reply_and_delete(room: sync.Room) -> None:
     assert room.history() == []
 
 
+@pytest.mark.changes_bus
 def test_requests_events_and_attributes(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     def serve(own: sync.Room) -> None:
         for request in own.requests(timeout=30):
@@ -71,12 +75,14 @@ def test_requests_events_and_attributes(bus: TemporaryBus, room: sync.Room, hand
     assert own.name == room.name
 
 
+@pytest.mark.changes_bus
 def test_backup_calls_a_blocking_check(room: sync.Room, tmp_path: Path) -> None:
     sizes: list[int] = []
     size = room.client.admin.backup(tmp_path / "backup", check=lambda path: sizes.append(path.stat().st_size))
     assert sizes == [size]
 
 
+@pytest.mark.changes_bus
 def test_alerts(room: sync.Room) -> None:
     alert = Alert("Disk is full", title="db-1", priority=5, tags=["warning"], link="https://status.example/1")
     room.send(alert)
@@ -87,6 +93,7 @@ def test_alerts(room: sync.Room) -> None:
     assert [message.alert for message in room.history()] == [alert, alert, alert, None]
 
 
+@pytest.mark.changes_bus
 def test_attachment_stands_for_its_blob(room: sync.Room, tmp_path: Path) -> None:
     room.send("report", attachment=room.put_blob(BytesIO(b"all is well"), "report.txt"))
     attachment = room.history()[0].attachment

@@ -1,4 +1,4 @@
-"""A separate bus, because these tests lock users and appoint admins. Its first admin, root, never changes."""
+"""A bus for each test, because these tests lock users and appoint admins. The first admin is root."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -23,7 +23,7 @@ class Machine(CliUser):
 MachineFactory = Callable[..., Machine]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
     with run_bus_sync(tmp_path_factory.mktemp("daemon")) as daemon:
         root = CliUser(tmp_path_factory.mktemp("root"), daemon.url)

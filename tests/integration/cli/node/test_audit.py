@@ -7,6 +7,8 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser, interrupt
 
+pytestmark = pytest.mark.changes_bus
+
 
 def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactory) -> None:
     gus = add_user("gus")

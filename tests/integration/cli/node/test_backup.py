@@ -56,6 +56,7 @@ def large_blob(ada: CliUser, room: str) -> None:
 
 @pytest.mark.usefixtures("large_blob")
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     (backup,) = ada.run_json("backup", "bus.backup")
     assert backup["bytes"] == (ada.home / "bus.backup").stat().st_size > 2**20
@@ -96,6 +97,7 @@ def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: RunningBus, ada: Cl
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_requires_admin(add_user: UserFactory, room: str) -> None:
     bob = add_user("bob-of-" + room)
     assert "only an admin" in bob.run_error("verify", status=3)

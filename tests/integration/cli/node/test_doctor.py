@@ -58,6 +58,7 @@ def test_inaccessible_state(ada: CliUser, tmp_path: Path, state: str, restricted
     assert (doctor.returncode, failures(doctor.stdout)) == (1, {"state": message})
 
 
+@pytest.mark.changes_bus
 def test_newer_files_are_reported(add_user: UserFactory, tmp_path: Path) -> None:
     user = add_user("newer-files")
     user.run_ok("profile", "save", "default")
@@ -72,6 +73,7 @@ def test_newer_files_are_reported(add_user: UserFactory, tmp_path: Path) -> None
     assert f"{profile} was written by a newer unibus" in listing.err
 
 
+@pytest.mark.changes_bus
 def test_rollback_is_detected(add_user: UserFactory, tmp_path: Path) -> None:
     user = add_user("rolled-back")
     room = user.run_json("room", "create", "rolled-back")[0]["room"]
@@ -88,6 +90,7 @@ def test_rollback_is_detected(add_user: UserFactory, tmp_path: Path) -> None:
         assert (result.status, failures(result.out)) == (1, {"state": message})
 
 
+@pytest.mark.changes_bus
 def test_profile_of_another_bus_is_detected(add_user: UserFactory) -> None:
     user = add_user("other-bus")
     user.run_ok("profile", "save", "default")

@@ -18,6 +18,7 @@ def bob(add_user: UserFactory, ada: CliUser, room: str) -> CliUser:
     return bob
 
 
+@pytest.mark.changes_bus
 def test_put_list_get_and_remove(ada: CliUser, bob: CliUser, room: str) -> None:
     data = os.urandom(200_000)
     ada.write("report.pdf", data)
@@ -49,6 +50,7 @@ def test_get_with_longest_name(ada: CliUser, room: str, name: str) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 def test_stdin_requires_name(ada: CliUser, bob: CliUser, room: str) -> None:
     assert "--name" in ada.run_error("blob", "put", room, "-", stdin=b"x", status=2)
     ada.run_ok("blob", "put", room, "-", "--name", "said", stdin=b"hello\n")
@@ -96,6 +98,7 @@ def test_put_rejects_non_files(ada: CliUser, room: str) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 def test_get_into_directory(ada: CliUser, bob: CliUser, room: str) -> None:
     ada.run_ok("blob", "put", room, "-", "--name", "inside", stdin=b"x")
     (bob.home / "there").mkdir()

@@ -41,6 +41,7 @@ def read_positions(user: CliUser, room: str) -> list[str]:
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Callable[[str], CliUser]) -> None:
     bob = add_user("delete-bob")
     ada.run_ok("room", "add", room, "delete-bob")

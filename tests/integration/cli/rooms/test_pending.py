@@ -128,6 +128,7 @@ async def test_it_says_how_far_it_looked(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 @pytest.mark.extended
+@pytest.mark.changes_bus
 def test_missed_heartbeat(add_user: Callable[[str], CliUser]) -> None:
     user = add_user("heartbeat")
     user.run_ok("room", "create", "jobs")

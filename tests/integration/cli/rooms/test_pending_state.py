@@ -157,6 +157,7 @@ async def test_unchanged_room_is_read_without_its_closed_alerts(
 
 
 @pytest.mark.parametrize("cause", ["deletion", "revocation"])
+@pytest.mark.changes_bus
 async def test_closed_alert_reopens_without_a_new_message(
     bus: RunningBus, client: Client, room: Room, tmp_path: Path, cause: str
 ) -> None:

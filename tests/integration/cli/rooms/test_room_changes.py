@@ -17,6 +17,7 @@ def dee(add_user: UserFactory, ada: CliUser, room: str) -> CliUser:
     return dee
 
 
+@pytest.mark.changes_bus
 def test_reader_cannot_send(ada: CliUser, dee: CliUser, room: str) -> None:
     assert ada.run_ok("room", "role", room, f"dee-{room}", "reader") == f"dee-{room} is now reader in {room}\n"
     ada.run_ok("send", room, "for readers")
@@ -27,6 +28,7 @@ def test_reader_cannot_send(ada: CliUser, dee: CliUser, room: str) -> None:
     assert dee.run_ok("send", room, "yes").startswith("sent ")
 
 
+@pytest.mark.changes_bus
 def test_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
     epoch = dee.run_json("room", "show", room)[0]["epoch"]
     assert isinstance(epoch, int)
@@ -34,6 +36,7 @@ def test_rotate(ada: CliUser, dee: CliUser, room: str) -> None:
     assert dee.run_json("room", "show", room)[0]["epoch"] == epoch + 1
 
 
+@pytest.mark.changes_bus
 def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     for number in range(3):
         ada.run_ok("send", room, f"{number}" * 50_000)
@@ -53,6 +56,7 @@ def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     assert "64K to 1024T" in ada.run_error("room", "retention", room, "--size", "50k")
 
 
+@pytest.mark.changes_bus
 def test_last_owner_needs_successor_to_leave(ada: CliUser, dee: CliUser, room: str) -> None:
     assert ada.run_error("room", "leave", room) == "the last owner must name a successor to leave, or archive the room"
     assert ada.run_ok("room", "leave", room, "--successor", f"dee-{room}") == f"you left {room}\n"
@@ -61,6 +65,7 @@ def test_last_owner_needs_successor_to_leave(ada: CliUser, dee: CliUser, room: s
     assert ada.run_error("room", "show", room) == f"you are not in a room called '{room}': see unibus room list"
 
 
+@pytest.mark.changes_bus
 def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory, room: str) -> None:
     fay = add_user(f"fay-{room}")
     fay.run_ok("room", "create", f"fay-{room}")
@@ -75,6 +80,7 @@ def test_member_can_take_over_ownerless_room(ada: CliUser, add_user: UserFactory
     ada.run_ok("room", "archive", f"fay-{room}")
 
 
+@pytest.mark.changes_bus
 def test_archived_room_is_read_only(ada: CliUser, dee: CliUser, room: str) -> None:
     ada.run_ok("send", room, "the last word")
     assert ada.run_ok("room", "archive", room) == f"{room} is archived\n"
@@ -85,6 +91,7 @@ def test_archived_room_is_read_only(ada: CliUser, dee: CliUser, room: str) -> No
     assert "the last word" in dee.run_ok("tail", room, "--since", "start", "--limit", "1")
 
 
+@pytest.mark.changes_bus
 def test_admin_purges_abandoned_room(ada: CliUser, add_user: UserFactory, room: str) -> None:
     fay = add_user("fay")
     (info,) = fay.run_json("room", "create", "fays")

@@ -9,6 +9,7 @@ from tests.support.cli import CliUser
 
 
 @pytest.mark.system
+@pytest.mark.changes_bus
 def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory, room: str) -> None:
     sid = add_user("signal-sid")
     ada.run_ok("room", "add", room, "signal-sid")
@@ -38,6 +39,7 @@ def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory,
     assert message["text"] == "stored"
 
 
+@pytest.mark.changes_bus
 def test_ask_without_responder(ada: CliUser, add_user: UserFactory, room: str) -> None:
     add_user("signal-ann")
     ada.run_ok("room", "add", room, "signal-ann")

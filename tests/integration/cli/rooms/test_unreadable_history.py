@@ -42,6 +42,7 @@ async def read_history(url: str, reader: CliUser, name: str) -> tuple[list[str],
     return texts, rejected
 
 
+@pytest.mark.changes_bus
 def test_library_and_cli_name_the_signer_once(
     daemon: RunningBus, ada: CliUser, add_user: UserFactory, room: str
 ) -> None:

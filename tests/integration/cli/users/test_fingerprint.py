@@ -10,6 +10,7 @@ from unibus.crypto.identity import IdentityKeys
 pytestmark = pytest.mark.extended
 
 
+@pytest.mark.changes_bus
 def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-f")
     (entry,) = (row for row in grace.run_json("user", "list") if row["handle"] == "grace-f")
@@ -23,6 +24,7 @@ def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -
     ]
 
 
+@pytest.mark.changes_bus
 def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("join", ada.run_json("user", "invite", "--handle", "ida-f")[0]["token"])
     identity = IdentityKeys.from_seed(outsider.identity.read_text().strip())
@@ -31,6 +33,7 @@ def test_first_device_has_the_fingerprint_of_its_card(ada: CliUser, outsider: Cl
     assert shown == {"user": identity.device.nkey, "fingerprint": " ".join(groups), "devices": ["first"]}
 
 
+@pytest.mark.changes_bus
 def test_device_that_has_never_connected_has_its_users_fingerprint(add_user: UserFactory) -> None:
     hedy = add_user("hedy-f")
     hedy.run_ok("device", "add", "spare", "--file", "spare.nk")

@@ -5,6 +5,8 @@ import os
 from pathlib import Path
 from unittest import mock
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from tests.support.cli_devices import link, succeed
@@ -24,6 +26,7 @@ async def declare_server(machine: CliUser, origin: str) -> list[str]:
             return local.list_other_hosts(await client.room("paged"))
 
 
+@pytest.mark.changes_bus
 def test_every_server_is_named(add_user: UserFactory, tmp_path: Path) -> None:
     home = add_user("owner")
     cabin = CliUser(tmp_path / "cabin")

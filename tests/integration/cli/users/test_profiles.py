@@ -18,7 +18,7 @@ from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
 from unibus.crypto.invites import DecodedToken, read_token
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
 
 
 @pytest.fixture(scope="module")

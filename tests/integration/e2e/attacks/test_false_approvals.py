@@ -94,6 +94,7 @@ async def test_removed_and_demoted_members_do_not_answer(ops: Ops) -> None:
     await assert_still_open(ops, question)
 
 
+@pytest.mark.changes_bus
 async def test_revoked_device_neither_answers_nor_takes_back_a_denial(team: Team) -> None:
     async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
         room = theft.admin_room
@@ -110,6 +111,7 @@ async def test_revoked_device_neither_answers_nor_takes_back_a_denial(team: Team
     assert statuses == ["withdrawn", "refused", "withdrawn"]
 
 
+@pytest.mark.changes_bus
 async def test_revoked_device_hides_no_alert(team: Team) -> None:
     async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
         room = theft.admin_room
@@ -160,6 +162,7 @@ async def test_owner_cannot_delete_a_denial(ops: Ops, changes: dict[str, int]) -
 
 @pytest.mark.extended
 @pytest.mark.parametrize("attack", ["remove", "demote", "revoke the user", "revoke the device"])
+@pytest.mark.changes_bus
 async def test_voiding_a_denial_lets_no_approval_count(team: Team, attack: str) -> None:
     async with stage_theft(team.clients["ada"], team.bus.url, team.bus.url, first=False) as theft:
         room = theft.admin_room

@@ -176,11 +176,13 @@ async def test_foreign_server_on_the_nats_port(bus: BusEndpoint, closed_port: in
         assert forwarder.connections
 
 
+@pytest.mark.changes_bus
 async def test_invite_from_localhost_has_the_public_url(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada:
         assert read_token((await ada.admin.invite_user()).text).url == "https://example.org/bus"
 
 
+@pytest.mark.changes_bus
 async def test_revocation_closes_the_websocket(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada, bus.connect_as("bob") as bob, asyncio.timeout(TIMEOUT):
         connection = await context_of(bob).connections.acquire()

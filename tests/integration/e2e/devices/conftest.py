@@ -19,7 +19,7 @@ def endpoint(endpoint: BusEndpoint) -> BusEndpoint:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RunningBus]:
-    """One node for a module, to which each test adds its own users."""
+    """A node with only the admin, ada."""
     async with run_bus(tmp_path_factory.mktemp("devices") / "data", users=["ada"]) as bus:
         yield bus
 

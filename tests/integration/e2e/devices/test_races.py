@@ -37,7 +37,7 @@ from unibus.errors import (
 from unibus.model.bodies import MAX_DEVICES, LogNote, UserRevoke
 from unibus.server.http.limits import HttpLimits
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 
 
 def device_names(client: Client) -> list[str]:

@@ -38,7 +38,7 @@ from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.subjects import ALL, room_signals
 from unibus.server.backup.restore import restore
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 first_or_later = pytest.mark.parametrize("theft", ["first", "later"], indirect=True)
 
 

@@ -16,7 +16,7 @@ from unibus.admin import new_recovery_code
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import ReplyTimeoutError, RequestDeclinedError
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 
 
 async def test_new_devices_are_reported_until_confirmed_or_revoked(

@@ -162,6 +162,7 @@ async def next_event(events: AsyncIterator[Event], room: Room) -> tuple[str, str
     return event.kind, event.handle, event.actor
 
 
+@pytest.mark.changes_bus
 async def test_events_follow_membership(bus: BusEndpoint, ada: Client, room: Room) -> None:
     for name in ("dan", "eve"):
         await ada.admin.add_user(name, identity(name).card())

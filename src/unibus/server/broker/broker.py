@@ -199,7 +199,8 @@ class Broker:
             session = self.supervisor.writable()
             await session.scrubber.check_readable()  # a damaged replica would report that the frame is gone
             sequence = (await rooms_stream.fetch_state(session.conns)).numbering.sequence(deletion.number)
-            bus, purging = session.context.policy.bus_id(), self._loss_detector.purging
+            bus = session.context.policy.bus_id()
+            purging = self._loss_detector.purging
             if sequence and await erasure.erase_frame(session.conns, purging, bus, room, deletion, sequence):
                 session.retention.mark_erased(room, sequence)
         except BrokerUnavailableError as error:

@@ -36,8 +36,10 @@ _HANDSHAKE_RETRIES = 2
 _RECONNECT_OPTIONS = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
 """Options that make nats-py reconnect, set after the first connect."""
 _MAX_CONCURRENT_KICKS = 32
-_MAX_ERRORS_PER_HOUR, _MAX_ERROR_LENGTH = 60, 300
-"""Members can provoke connection errors, so their logging is limited."""
+_MAX_ERRORS_PER_HOUR = 60
+"""Errors that are logged per hour for each connection. Limited because members can provoke connection errors."""
+_MAX_ERROR_LENGTH = 300
+"""Characters of a connection error that are logged."""
 _NOT_RESPONDING = "nats-server is not responding"
 
 T = TypeVar("T")

@@ -15,10 +15,14 @@ from unibus.server.services.audit import ACTOR
 from unibus.server.services.interfaces import AccessPolicy, Grants
 
 MAX_CONNECTIONS_PER_USER = 1000
-LOGIN_RATE, LOGIN_BURST = 50, 500
-"""Per second and address: after a restart, 1,000 clients behind one address reconnect within ten seconds."""
-REAUTH_RATE, REAUTH_BURST = 0.1, 20
-"""Per second and connection: nats-server reauthenticates every connection when it reloads its configuration."""
+LOGIN_RATE = 50
+"""Logins per second from one address."""
+LOGIN_BURST = 500
+"""Logins that one address may make at once. After a restart, 1,000 clients behind it reconnect within ten seconds."""
+REAUTH_RATE = 0.1
+"""Reauthentications per second of one connection. Each configuration reload reauthenticates every connection."""
+REAUTH_BURST = 20
+"""Reauthentications that one connection may have in a burst."""
 _MAX_RATE_KEYS = 10_000
 
 

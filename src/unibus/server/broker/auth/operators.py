@@ -20,7 +20,10 @@ from unibus.server.broker.settings.cluster import REPLICA_COUNTS, operators_subj
 from unibus.server.broker.system_connections import JETSTREAM_TIMEOUT, SystemConnections
 from unibus.server.services.interfaces import ScaleHook
 
-_ERR_INVALID_CONFIG, _ERR_UNAVAILABLE = 10052, 10008  # JetStream error codes that stock tools recognize
+_ERR_INVALID_CONFIG = 10052
+"""JetStream's error code for an invalid stream configuration, which stock tools recognize."""
+_ERR_UNAVAILABLE = 10008
+"""JetStream's error code for a temporary outage, which stock tools recognize."""
 _LIST_CALLS = frozenset({"STREAM.NAMES", "STREAM.LIST"})
 _SERVER_METADATA_PREFIX = "_nats."
 """nats-server adds this metadata itself; tools may echo or omit it."""

@@ -58,7 +58,9 @@ class ClusterMonitor:
         self._cluster = cluster
         self._options = options
         self._log = log
-        self._stream_created = self._loss_checked = self._moving = False
+        self._stream_created = False
+        self._loss_checked = False
+        self._moving = False
         self._servers_at_last_cleanup: frozenset[str] = frozenset()
         self._cleanup_task: asyncio.Task[None] | None = None
         self._sizes: dict[str, tuple[int, int]] = {}

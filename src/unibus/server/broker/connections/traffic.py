@@ -16,8 +16,10 @@ from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
 
-MESSAGE_RATE, MESSAGE_BURST = 1_500, 10_000
-"""Messages other than stored frames that one user may publish per second, and in a burst."""
+MESSAGE_RATE = 1_500
+"""Messages other than stored frames that one user may publish per second."""
+MESSAGE_BURST = 10_000
+"""Messages other than stored frames that one user may publish in a burst."""
 BYTE_RATE = 256 << 20
 BYTE_BURST = 5 * BYTE_RATE
 BAN_SECONDS = 10.0

@@ -43,8 +43,10 @@ MAX_USER_REQUESTS = 64
 """Concurrent requests of one user."""
 MAX_CONCURRENT_REQUESTS = 2 * MAX_USER_REQUESTS
 """Higher than the limit per user, so that one user cannot block the others."""
-OPEN_RATE, OPEN_BURST = 20, 2000
-"""Deliveries that a user may open per second, and in a burst. Limited because creating a consumer delays writes."""
+OPEN_RATE = 20
+"""Deliveries that a user may open per second. Limited because creating a consumer delays writes."""
+OPEN_BURST = 2000
+"""Deliveries that a user may open in a burst."""
 REWIND_COST = 4
 """Extra deliveries that a rewind counts as, for the temporary consumers that it typically creates."""
 MAX_CONCURRENT_SEEKS = 4
@@ -302,7 +304,8 @@ class ConsumerManager:
         deleted = await self._conns.js.with_timeout(DELETE_TIMEOUT).delete_consumer(subjects.STREAM, token)
         if not deleted and identity is not None:
             if deletion.leader != leader:
-                deletion.leader, deletion.not_found_at = leader, asyncio.get_running_loop().time()
+                deletion.leader = leader
+                deletion.not_found_at = asyncio.get_running_loop().time()
             raise BrokerUnavailableError("the cluster leader did not find the consumer; deletion is unconfirmed")
         self._deletions.pop(token, None)
 

@@ -10,15 +10,19 @@ from unibus.crypto.encoding import b64u, dump_json
 from unibus.errors import ForbiddenError, InvalidInputError, QuotaExceededError, RateLimitedError, TooLargeError
 from unibus.model.subjects import inbox_prefix
 
-FRAME_RATE, FRAME_BURST = 1_500, 10_000
-"""Frames per second that one user may store through one node, and the size of the token bucket."""
+FRAME_RATE = 1_500
+"""Frames per second that one user may store through one node."""
+FRAME_BURST = 10_000
+"""Frames that one user may store through one node in a burst."""
 BYTE_RATE = 256 << 20
 BYTE_BURST = 5 * BYTE_RATE
-FLOOD_RATE, FLOOD_BURST = 2_500, 4_000
+FLOOD_RATE = 2_500
 """Rejected frames and delivery requests per second beyond which a user is disconnected.
 
 A well-behaved client stays below this: a connection covers at most 500 rooms, and each retries once per `RETRY_AFTER`.
 """
+FLOOD_BURST = 4_000
+"""The burst allowed above `FLOOD_RATE`, and the most messages of one user that may wait for their handler."""
 RETRY_AFTER = 0.25
 """Seconds that a rate-limited sender should wait."""
 HEADER_BYTES = 64

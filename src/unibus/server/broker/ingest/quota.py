@@ -27,8 +27,10 @@ from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.limits.reserve import Space
 
 QUOTA_EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
-_QUIET_DELAY, _MAX_IDLE_DELAY = 4.0, 60.0
-"""Extra seconds between polls while this node stores no frames and nobody is over quota, and while no node does."""
+_QUIET_DELAY = 4.0
+"""Extra seconds between polls while this node stores no frames and nobody is over quota."""
+_MAX_IDLE_DELAY = 60.0
+"""The longest further wait, in seconds after `_QUIET_DELAY`, while the whole cluster is idle."""
 _MIN_POLL_BYTES = 1 << 20
 _DAY = 86_400
 USAGE_WINDOW = 7 * _DAY
@@ -213,7 +215,8 @@ class MessageQuota:
         return True
 
     async def _update(self, errors: Mapping[str, QuotaExceededError]) -> None:
-        previous, self.exceeded = self.exceeded, errors
+        previous = self.exceeded
+        self.exceeded = errors
         for user in errors.keys() ^ previous.keys():
             if user in errors:
                 self._log.warning("message quota exceeded", user=user, reason=errors[user].message)

@@ -40,8 +40,10 @@ MAX_PENDING = 64 << 20
 """Bytes that may wait for a slow reader before it is disconnected. JetStream's flow control stays at half of that."""
 WRITE_DEADLINE = "10s"
 """A client that blocks one write for this long is disconnected."""
-MAX_BUFFERED_MESSAGES, MAX_BUFFERED_BYTES = 2_000, 64 << 20
-"""Limits of JetStream's write queue, which all users share. The excess is rejected with 429."""
+MAX_BUFFERED_MESSAGES = 2_000
+"""Messages that fit in JetStream's write queue, which all users share. The excess is rejected with 429."""
+MAX_BUFFERED_BYTES = 64 << 20
+"""Bytes that fit in JetStream's write queue."""
 MAX_CONTROL_LINE = 16_384
 """Bytes per protocol line. A CONNECT that lists 500 rooms takes 13,990.
 

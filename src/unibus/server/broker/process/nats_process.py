@@ -28,8 +28,10 @@ _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 _POLL_INTERVAL = 0.005
 _PROGRESS_INTERVAL = 30.0
 _MAX_LINE_BYTES = 8192
-_MAX_LOGGED_LENGTH, _THROTTLE_PREFIX_LENGTH = 500, 40
-"""Lines with the same prefix, ignoring digits, share a rate limit."""
+_MAX_LOGGED_LENGTH = 500
+"""Characters of a warning or error from nats-server that the daemon logs."""
+_THROTTLE_PREFIX_LENGTH = 40
+"""Lines that agree in this many leading characters, ignoring digits, share a rate limit."""
 
 
 class NatsProcess:

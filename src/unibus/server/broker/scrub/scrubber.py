@@ -370,7 +370,8 @@ class Scrubber:
             await wait_active(_IDLE_MEMBERSHIP_DELAY)
             with contextlib.suppress(BrokerUnavailableError):
                 for stream in await self._fetch_streams():
-                    state, member = self._state(stream.name), self._server in stream.members
+                    state = self._state(stream.name)
+                    member = self._server in stream.members
                     joined = member and state is None
                     left = not member and stream.under_replicated and state != "rebuilding"
                     if joined or left:

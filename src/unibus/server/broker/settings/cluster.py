@@ -15,8 +15,10 @@ REPLICA_COUNTS = (1, 3, 5)
 """An even count tolerates no more failures than the odd one below it."""
 ROUTE_TIMEOUT = 5
 """Seconds for a route's TLS handshake, and again for its login. A booting machine may be slow."""
-PING_INTERVAL, MAX_MISSED_PINGS = "5s", 3
-"""Close a route after 15 to 20 s of silence.
+PING_INTERVAL = "5s"
+"""How often nats-server pings each route."""
+MAX_MISSED_PINGS = 3
+"""Unanswered pings after which a route is closed, which takes 15 to 20 s of silence.
 
 With the default of 60 to 90 s, a dead route blocks its replacement long after a partition, and a powered-off node
 appears alive. A node that hangs for 10 s or sits behind a congested link stays connected.

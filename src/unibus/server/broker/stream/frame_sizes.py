@@ -66,7 +66,8 @@ async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames:
     low = max(0, end - frames)
     high = end
     while (total := await count(low)) < frames and low > 0:
-        low, high = max(0, end - (end - low) * _SPAN_GROWTH), low
+        high = low
+        low = max(0, end - (end - low) * _SPAN_GROWTH)
     while total > MAX_OVERSHOOT * frames and high - low > 1:
         middle = (low + high) // 2
         if (middle_total := await count(middle)) < frames:

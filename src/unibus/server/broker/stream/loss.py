@@ -156,7 +156,8 @@ class LossDetector:
         except BrokerUnavailableError:
             self.replica_suspect = True
             return
-        messages, last = (replica.messages, replica.last_seq) if replica else (0, 0)
+        messages = replica.messages if replica else 0
+        last = replica.last_seq if replica else 0
         if checkpoint.suspect or _describe_loss(checkpoint, StreamState(messages, bytes=0, first=1, last=last)):
             self.replica_suspect = True
 
@@ -172,7 +173,8 @@ class LossDetector:
             self._checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
             before = self._checkpoint.model_copy(update={"messages": None}) if self._clustered else self._checkpoint
             state = await rooms_stream.fetch_state(conns)
-            self._numbering, checkpoint = state.numbering, next_checkpoint(before, state)
+            checkpoint = next_checkpoint(before, state)
+            self._numbering = state.numbering
             last_intact = state.last
             new_loss = _describe_loss(before, state)
             if self._truncated_at is not None:

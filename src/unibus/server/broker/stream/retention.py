@@ -33,8 +33,10 @@ from unibus.server.broker.stream.frame_sizes import (
 )
 from unibus.server.broker.system_connections import SystemConnections
 
-SEGMENT_FRAMES, SEGMENT_BYTES = 1_000, 16 << 20
-"""A segment is full at either limit. Each purge reads one segment again, to find the exact frame."""
+SEGMENT_FRAMES = 1_000
+"""Frames at which a segment is full. Each purge for size reads one segment again, to find the exact frame."""
+SEGMENT_BYTES = 16 << 20
+"""Bytes at which a segment is full, even if it has fewer than `SEGMENT_FRAMES` frames."""
 PURGE_STEP_FRAMES = 200_000
 PURGE_STEP_BYTES = 128 << 20
 """Much smaller steps would not be shorter, because nats-server visits all of the room's blocks for each step."""

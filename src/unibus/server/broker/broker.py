@@ -152,7 +152,7 @@ class Broker:
         return [problem for problem in problems if problem]
 
     def open_relay(
-        self, client_address: str, forwarded: bool
+        self, client_address: str, *, forwarded: bool
     ) -> contextlib.AbstractAsyncContextManager[RelayedConnection]:
         """Connect to nats-server for a WebSocket client of the HTTP port, which a proxy may have `forwarded`.
 
@@ -160,7 +160,7 @@ class Broker:
             BrokerUnavailableError: The server is down.
         """
         session = self.supervisor.running()
-        return open_relay(session.endpoint, session.members.registry, client_address, forwarded)
+        return open_relay(session.endpoint, session.members.registry, client_address, forwarded=forwarded)
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
         """Notify `users` of a new record, each with their own sealed key."""

@@ -247,5 +247,8 @@ class RelayedConnection(NamedTuple):
     writer: asyncio.StreamWriter
 
 
-OpenRelay = Callable[[str, bool], AbstractAsyncContextManager[RelayedConnection]]
-"""Connects to nats-server for the client with the given IP address, and whether a proxy has forwarded it."""
+class OpenRelay(Protocol):
+    """Connects to nats-server on behalf of a WebSocket client."""
+
+    def __call__(self, client_address: str, *, forwarded: bool) -> AbstractAsyncContextManager[RelayedConnection]:
+        """Open the connection. `forwarded` says whether a trusted proxy reported the IP address `client_address`."""

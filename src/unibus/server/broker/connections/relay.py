@@ -24,7 +24,7 @@ _HOP_FIELDS = frozenset({"client_ip", "connect_urls", "tls_available", "tls_requ
 
 @asynccontextmanager
 async def open_relay(
-    endpoint: NatsAddress, registry: ConnectionRegistry, client_address: str, forwarded: bool
+    endpoint: NatsAddress, registry: ConnectionRegistry, client_address: str, *, forwarded: bool
 ) -> AsyncIterator[RelayedConnection]:
     """Open an unauthenticated connection whose login counts as coming from `client_address`.
 

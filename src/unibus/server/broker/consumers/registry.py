@@ -91,7 +91,13 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token))
     return DeliveryRequest(
-        delivery, request.after, request.replaces, request.time, request.rewind, request.last, request.checkpoint
+        delivery,
+        after=request.after,
+        replaces=request.replaces,
+        time=request.time,
+        rewind=request.rewind,
+        wants_last=request.last,
+        checkpoint=request.checkpoint,
     )
 
 

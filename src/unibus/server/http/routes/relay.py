@@ -53,7 +53,7 @@ async def connect_nats(call: Call) -> web.StreamResponse:
         raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
     _check_origin(request)
     cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
-    async with call.api.open_relay(request.remote or "", request.get(IS_FORWARDED, False)) as broker:
+    async with call.api.open_relay(request.remote or "", forwarded=request.get(IS_FORWARDED, False)) as broker:
         try:
             await socket.prepare(request)
         except ConnectionError:

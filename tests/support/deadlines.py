@@ -28,7 +28,7 @@ _CONSTANTS = (
     (callout, "_DECISION_TIMEOUT"),
     (login_queue, "MAX_WAIT"),
     # A request from the daemon to its nats-server.
-    (system_connections, "SERVER_TIMEOUT"),
+    (system_connections, "SYSTEM_TIMEOUT"),
     # The deletion of frames before the response to its record.
     (membership, "MAX_DELETION_WAIT"),
 )

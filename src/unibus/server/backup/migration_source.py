@@ -36,7 +36,7 @@ from unibus.server.backup.export import write_snapshots
 from unibus.server.backup.migration_marker import MigrationMarker, check_not_migrated, read_marker, write_marker
 from unibus.server.backup.verify import verify
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
-from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_server
+from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import (
     CONVERSION_MARKER_FILE,
@@ -235,7 +235,7 @@ async def read_source(
             options = BrokerOptions(data_dir, port=0, binary=nats_server)
             try:
                 with translate_disk_errors(data_dir):
-                    messages = server = await stack.enter_async_context(temporary_server(options, work_dir / "run"))
+                    messages = server = await stack.enter_async_context(temporary_nats(options, work_dir / "run"))
             except BrokerUnavailableError as error:
                 raise StorageUnavailableError(f"the messages in {data_dir} cannot be read: {error.message}") from error
         damage = DamageTracker()

@@ -31,7 +31,7 @@ from unibus.server.services.interfaces import (
 from unibus.server.services.limits.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
-_SERVER_SETTINGS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")
+_NATS_STATUS_FIELDS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")
 MAX_INLINE_BYTES = 5120  # with a sealed key, this fits in the 8 KiB that clients accept
 
 
@@ -68,12 +68,12 @@ class Broker:
         self.supervisor = supervisor
         self._options = options = supervisor.options
         self._log = log
-        self._server = supervisor.server
+        self._backend = supervisor.backend
         self._loss_detector = supervisor.loss_detector
         self._peers = peers
         self._context = SessionContext(
             options=options,
-            server=self._server,
+            backend=self._backend,
             keys=supervisor.keys,
             loss_detector=self._loss_detector,
             policy=policy,
@@ -102,7 +102,7 @@ class Broker:
     @property
     def client_port(self) -> int:
         """The port that members connect to. It is stable across server restarts."""
-        return self._server.port
+        return self._backend.port
 
     @property
     def private(self) -> bool:
@@ -121,26 +121,26 @@ class Broker:
         """Return the broker's part of `/healthz`, as last read from the server."""
         session = self.supervisor.session
         down_reason = self.supervisor.down_reason
-        server = session.monitor.status if session and not down_reason else None
+        nats_status = session.monitor.status if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
-        storage_problem = self._server.storage_problem()
+        storage_problem = self._backend.storage_problem()
         return BrokerStatus(
-            kind=self._server.kind,
-            up=server is not None,
-            ready=server is not None and not reason,
+            kind=self._backend.kind,
+            up=nats_status is not None,
+            ready=nats_status is not None and not reason,
             reason=self._options.redact_paths(reason),
-            reasons=self._problems(storage_problem, up=server is not None, unavailable=bool(reason)),
+            reasons=self._problems(storage_problem, up=nats_status is not None, unavailable=bool(reason)),
             write_error=bool(storage_problem),
             auth=self._options.mode.value if session and session.monitor.config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
             data_loss=self._options.redact_paths(self._loss_detector.loss),
-            **(_session_fields(session, server) if session else {}),
+            **(_session_fields(session, nats_status) if session else {}),
         )
 
     def _problems(self, storage_problem: str, *, up: bool, unavailable: bool) -> list[str]:
         session = self.supervisor.session
-        problems = [self._server.route_hint() if unavailable else "", storage_problem]
+        problems = [self._backend.route_hint() if unavailable else "", storage_problem]
         if session and up and not session.monitor.config_matches:
             problems.insert(0, CONFIG_MISMATCH)
         if session and up and not unavailable:
@@ -214,7 +214,7 @@ class Broker:
             await session.members.disconnect(user, None)
 
 
-def _session_fields(session: NatsSession, server: NatsStatus | None) -> dict[str, Any]:
+def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dict[str, Any]:
     """Return the fields of `BrokerStatus` that need a session. Most also need the server to be up."""
     fields: dict[str, Any] = {
         "reserve": session.limits is not None,
@@ -222,10 +222,10 @@ def _session_fields(session: NatsSession, server: NatsStatus | None) -> dict[str
         "connections": len(session.members.registry),
         "consumers": len(session.consumers),
     }
-    if server is not None:
+    if nats_status is not None:
         fields["stored_bytes"], fields["max_bytes"] = session.message_storage()
         fields["replicas"] = session.scrubber.replicas
-        fields |= {name: getattr(server, name) for name in _SERVER_SETTINGS}
+        fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields
 
 

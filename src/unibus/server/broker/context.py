@@ -45,7 +45,7 @@ class SessionContext:
     """Settings and collaborators that outlive a session. `Broker` documents the clocks."""
 
     options: BrokerOptions
-    server: NatsBackend
+    backend: NatsBackend
     keys: BrokerKeys
     loss_detector: LossDetector
     policy: AccessPolicy

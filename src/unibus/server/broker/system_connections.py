@@ -28,7 +28,7 @@ from unibus.server.services.limits.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
 
 JETSTREAM_TIMEOUT = 5.0
-SERVER_TIMEOUT = 2.0
+SYSTEM_TIMEOUT = 2.0
 """Short, because system requests need no disk access and revocations wait for them."""
 _PING_INTERVAL = 5
 _RETRY_INTERVAL = 0.01
@@ -119,11 +119,11 @@ class SystemConnections:
     @property
     def system_js(self) -> SessionJetStream:
         """The JetStream client of the system account, for cluster administration."""
-        return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
+        return SessionJetStream(self.system, SYSTEM_TIMEOUT, self.lost)
 
     async def whoami(self, client: Client) -> dict[str, object]:
         """Return the server's USER.INFO for a connection: its account and server."""
-        return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
+        return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SYSTEM_TIMEOUT)
 
     @property
     def server_id(self) -> str:
@@ -143,9 +143,9 @@ class SystemConnections:
         """
         return await _unless_lost(request, self.lost)
 
-    async def request_server(self, target: str, body: object = None) -> dict[str, object]:
+    async def request_system(self, target: str, body: object = None) -> dict[str, object]:
         """Send a system request, such as `<id>.VARZ`, and return the response."""
-        return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
+        return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body, SYSTEM_TIMEOUT)
 
     async def query(self, model: type[M], target: str, body: object = None) -> M:
         """Send a system request and parse the response's data as `model`.
@@ -153,7 +153,7 @@ class SystemConnections:
         Raises:
             BrokerUnavailableError: The request failed or the response is malformed.
         """
-        response = await self.request_server(target, body)
+        response = await self.request_system(target, body)
         try:
             return model.model_validate(response.get("data"))
         except ValidationError as error:
@@ -163,7 +163,7 @@ class SystemConnections:
         """Disconnect clients, ignoring unknown ids. The server closes them just after it responds."""
         for start in range(0, len(cids), _MAX_CONCURRENT_KICKS):
             kicks = (
-                self.request_server(f"{server_id}.KICK", {"cid": cid})
+                self.request_system(f"{server_id}.KICK", {"cid": cid})
                 for cid in cids[start : start + _MAX_CONCURRENT_KICKS]
             )
             await asyncio.gather(*kicks)
@@ -250,7 +250,7 @@ async def _connect_once(
             allow_reconnect=False,
             max_reconnect_attempts=1,  # without this the first connect tries for two minutes
             connect_timeout=5,
-            flush_timeout=SERVER_TIMEOUT,  # otherwise a large publish hangs if the connection breaks
+            flush_timeout=SYSTEM_TIMEOUT,  # otherwise a large publish hangs if the connection breaks
             ping_interval=_PING_INTERVAL,
             closed_cb=on_closed,
             error_cb=on_error,

@@ -25,7 +25,7 @@ _ERR_INVALID_CONFIG = 10052
 _ERR_UNAVAILABLE = 10008
 """JetStream's error code for a temporary outage, which stock tools recognize."""
 _LIST_CALLS = frozenset({"STREAM.NAMES", "STREAM.LIST"})
-_SERVER_METADATA_PREFIX = "_nats."
+_NATS_METADATA_PREFIX = "_nats."
 """nats-server adds this metadata itself; tools may echo or omit it."""
 
 
@@ -163,7 +163,7 @@ def _strip_defaults(value: object) -> object:
         value = {
             name: stripped
             for name, item in value.items()
-            if not name.startswith(_SERVER_METADATA_PREFIX) and (stripped := _strip_defaults(item))
+            if not name.startswith(_NATS_METADATA_PREFIX) and (stripped := _strip_defaults(item))
         }
     return value or None
 

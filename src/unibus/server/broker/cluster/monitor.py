@@ -61,10 +61,10 @@ class ClusterMonitor:
         self._stream_created = False
         self._loss_checked = False
         self._moving = False
-        self._servers_at_last_cleanup: frozenset[str] = frozenset()
+        self._ids_at_last_cleanup: frozenset[str] = frozenset()
         self._cleanup_task: asyncio.Task[None] | None = None
         self._sizes: dict[str, tuple[int, int]] = {}
-        self._last_server_state: object = None
+        self._last_nats_state: object = None
         self._last_cluster_state: object = None
         self._polled_at = self._changed_at = time.monotonic()
         self._active = asyncio.Event()
@@ -78,28 +78,28 @@ class ClusterMonitor:
         """Seconds until the server's status should be fetched for the next `poll`."""
         return _STATUS_INTERVAL if self._active.is_set() else _IDLE_STATUS_INTERVAL
 
-    async def poll(self, server_status: NatsStatus, on_deleted: Callable[[str], None]) -> None:
+    async def poll(self, nats_status: NatsStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
 
-        An idle cluster is asked less often, unless `server_status` shows a change.
+        An idle cluster is asked less often, unless `nats_status` shows a change.
 
         `on_deleted` is called with the name of each deleted consumer.
 
         Raises:
             BrokerUnavailableError: This node's server does not respond.
         """
-        routes = server_status.routes
+        routes = nats_status.routes
         if routes is None:
             raise BrokerUnavailableError(
                 "nats-server is configured for a cluster but is running standalone: restart the daemon"
             )
-        server_state = routes, server_status.remotes, server_status.stored_bytes
+        nats_state = routes, nats_status.remotes, nats_status.stored_bytes
         is_due = self._active.is_set() or time.monotonic() - self._polled_at >= _IDLE_POLL_INTERVAL
-        if not is_due and server_state == self._last_server_state:
+        if not is_due and nats_state == self._last_nats_state:
             return
         self._polled_at = time.monotonic()
-        self._last_server_state = server_state
-        peers = view.parse_peers(await self._conns.request_server(f"{server_status.server_id}.ROUTEZ"))
+        self._last_nats_state = nats_state
+        peers = view.parse_peers(await self._conns.request_system(f"{nats_status.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
         reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
         try:
@@ -116,20 +116,20 @@ class ClusterMonitor:
         self._set_reason(reason)
         self.status = view.build_status(routes, peers, streams, moving=self._moving)
         self.peers = {peer.name: peer.server for peer in peers}
-        live_servers = frozenset((server_status.server_id, *self.peers.values()))
+        live_ids = frozenset((nats_status.server_id, *self.peers.values()))
         if (
             not self.reason
-            and live_servers != self._servers_at_last_cleanup
+            and live_ids != self._ids_at_last_cleanup
             and (self._cleanup_task is None or self._cleanup_task.done())
         ):
             self._cleanup_task = asyncio.create_task(
-                self._delete_orphans(live_servers, routes.leader, on_deleted), name="orphan cleanup"
+                self._delete_orphans(live_ids, routes.leader, on_deleted), name="orphan cleanup"
             )
         # Only a server that holds every stream sees each write in its own status.
         is_settled = all(state.replicas >= routes.size and not state.behind for state in streams.values())
         self._track_activity(
-            (live_servers, streams, self._sizes),
-            healthy=is_settled and not self._moving and not reason and live_servers == self._servers_at_last_cleanup,
+            (live_ids, streams, self._sizes),
+            healthy=is_settled and not self._moving and not reason and live_ids == self._ids_at_last_cleanup,
         )
 
     async def wait_active(self, timeout: float) -> None:
@@ -158,28 +158,28 @@ class ClusterMonitor:
             )
             self._stream_created = True
         js = self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT)
-        found = {
+        streams = {
             name: stream for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM) if (stream := await js.replication(name))
         }
-        self._moving = any(stream.moving for stream in found.values())
+        self._moving = any(stream.moving for stream in streams.values())
         self._sizes = {
             name: (info.state.last_seq, info.state.bytes)
-            for name, (info, _) in found.items()
+            for name, (info, _) in streams.items()
             if name != RECORDS_STREAM  # heartbeats and claims change it every minute
         }
-        return {name: replication_state(stream.info) for name, stream in found.items()}
+        return {name: replication_state(stream.info) for name, stream in streams.items()}
 
     async def _delete_orphans(
-        self, live_servers: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]
+        self, live_ids: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]
     ) -> None:
         try:
-            deleted_names = await delete_orphans(self._conns, live_servers)
+            deleted_names = await delete_orphans(self._conns, live_ids)
             if await fetch_leader(self._conns, self._options.node) != leader:
                 return  # without a leader, a server lists only its own consumers
         except BrokerUnavailableError as error:
             self._log.info("cannot delete orphaned consumers yet", reason=error.message)
             return
-        self._servers_at_last_cleanup = live_servers
+        self._ids_at_last_cleanup = live_ids
         for token in deleted_names:
             on_deleted(token)
         if deleted_names:

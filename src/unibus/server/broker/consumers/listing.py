@@ -131,14 +131,14 @@ async def list_revoked(conns: SystemConnections, revocations: Collection[Revoked
     return select_revoked(consumers, revocations)
 
 
-def select_orphans(consumers: Iterable[ListedConsumer], live_servers: Collection[str]) -> list[str]:
-    """Return the names of the consumers whose server id is set and not in `live_servers`."""
-    valid_servers = {None, *live_servers}
-    return [consumer.name for consumer in consumers if consumer.config.metadata.get(SERVER_ID_KEY) not in valid_servers]
+def select_orphans(consumers: Iterable[ListedConsumer], live_server_ids: Collection[str]) -> list[str]:
+    """Return the names of the consumers whose server id is set and not in `live_server_ids`."""
+    valid_ids = {None, *live_server_ids}
+    return [consumer.name for consumer in consumers if consumer.config.metadata.get(SERVER_ID_KEY) not in valid_ids]
 
 
-async def delete_orphans(conns: SystemConnections, live_servers: Collection[str]) -> list[str]:
-    """Delete the consumers created through servers other than `live_servers`, and return their names.
+async def delete_orphans(conns: SystemConnections, live_server_ids: Collection[str]) -> list[str]:
+    """Delete the consumers created through servers other than `live_server_ids`, and return their names.
 
     Consumers whose server did not respond are deleted too: they deliver nothing, and their readers request new ones.
 
@@ -146,7 +146,7 @@ async def delete_orphans(conns: SystemConnections, live_servers: Collection[str]
         BrokerUnavailableError: Some orphans may remain.
     """
     consumers, unresponsive = await list_consumers(conns)
-    orphan_names = select_orphans(consumers, live_servers)
+    orphan_names = select_orphans(consumers, live_server_ids)
     await delete_consumers(conns, orphan_names)
     for name in unresponsive:
         with contextlib.suppress(BrokerUnavailableError):  # only the offline server could confirm it

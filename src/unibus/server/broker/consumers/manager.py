@@ -268,7 +268,7 @@ class ConsumerManager:
         deletion = self._deletions.setdefault(delivery.token, _PendingDeletion(delivery))
         deletion.leader = None  # an earlier "not found" may concern an older consumer of this name
         try:
-            await self._delete_confirmed(deletion)
+            await self._delete_and_confirm(deletion)
         except BrokerUnavailableError as error:
             deletion.revoked |= revoked
             self._log.warning("cannot delete consumer yet", user=delivery.user, reason=error.message)
@@ -285,13 +285,13 @@ class ConsumerManager:
             for token in tuple(self._deletions):
                 with contextlib.suppress(BrokerUnavailableError):
                     if (deletion := self._deletions.get(token)) is not None:
-                        await self._delete_confirmed(deletion)
+                        await self._delete_and_confirm(deletion)
             if self._identity is not None:
                 with contextlib.suppress(BrokerUnavailableError):
                     await self._forget_unlisted(self._identity)
             await asyncio.sleep(_RETRY_INTERVAL)
 
-    async def _delete_confirmed(self, deletion: _PendingDeletion) -> None:
+    async def _delete_and_confirm(self, deletion: _PendingDeletion) -> None:
         """Delete the consumer, and fail unless it is certainly gone.
 
         In a cluster, "consumer not found" proves nothing. It also comes from a leaderless server that does not host the

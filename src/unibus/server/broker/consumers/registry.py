@@ -10,7 +10,7 @@ from unibus.model import subjects
 from unibus.model.names import check_delivery_token, check_room_id
 
 MAX_DELIVERIES_PER_USER = 1000
-HEARTBEAT_INTERVAL = 2
+IDLE_HEARTBEAT_INTERVAL = 2
 """Seconds between heartbeats on an idle delivery."""
 INACTIVE_TIMEOUT = 60
 """Seconds without a subscriber after which JetStream deletes a consumer."""
@@ -119,7 +119,7 @@ def build_consumer_request(delivery: Delivery, after: int, server_id: str | None
             "ack_policy": "none",
             "replay_policy": "instant",
             "flow_control": True,
-            "idle_heartbeat": HEARTBEAT_INTERVAL * _NANOSECONDS_PER_SECOND,
+            "idle_heartbeat": IDLE_HEARTBEAT_INTERVAL * _NANOSECONDS_PER_SECOND,
             "inactive_threshold": INACTIVE_TIMEOUT * _NANOSECONDS_PER_SECOND,
             "mem_storage": True,
             "num_replicas": 1,

@@ -218,7 +218,7 @@ def _imports(account: _Account) -> set[tuple[str, str, str, str]]:
 
 async def _fetch_account(conns: SystemConnections, server_id: str, name: str) -> _Account:
     try:
-        response = await conns.request_server(f"{server_id}.ACCOUNTZ", {"account": name})
+        response = await conns.request_system(f"{server_id}.ACCOUNTZ", {"account": name})
         return _AccountzResponse.model_validate(response).data.account_detail
     except ValidationError as error:
         raise PreflightError(f"has no account {name}{CONFIG_HINT}") from error

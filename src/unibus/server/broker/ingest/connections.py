@@ -38,11 +38,11 @@ class _Assignment:
 
 
 class IngestConnections:
-    """Opens connections to `server` as users log in, and closes them when their last user is released."""
+    """Opens connections to `endpoint` as users log in, and closes them when their last user is released."""
 
-    def __init__(self, server: NatsAddress, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
-        self._address = server.address
-        self._tls = server.tls
+    def __init__(self, endpoint: NatsAddress, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
+        self._address = endpoint.address
+        self._tls = endpoint.tls
         self._keys = keys
         self._log = log
         self._open: set[Client] = set()

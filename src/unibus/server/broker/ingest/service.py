@@ -121,13 +121,13 @@ class IngestService:
             return
         if not self._accepts_reply(user, message.reply):
             self._context.hooks.on_frame_rejected(InvalidInputError.code)
-            await self._count_unstored(user, message)
+            await self._ban_if_flooding(user, message)
             return
         if self._enforced:
             self._members.traffic.exempt(user, len(message.data))
         if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
             await self._reply(message.reply, self._reject(rejection))
-            await self._count_unstored(user, message)
+            await self._ban_if_flooding(user, message)
         else:
             self._dispatch()
 
@@ -137,7 +137,7 @@ class IngestService:
             return
         if self._accepts_reply(user, message.reply):
             await self._consumers.request(user, message.data, partial(self._reply, message.reply))
-        await self._count_unstored(user, message)
+        await self._ban_if_flooding(user, message)
 
     def _ignores(self, user: str) -> bool:
         return self._closed or not (
@@ -147,7 +147,7 @@ class IngestService:
     def _accepts_reply(self, user: str, reply: str) -> bool:
         return admission.is_valid_reply_subject(reply, user if self._enforced else None)
 
-    async def _count_unstored(self, user: str, message: Msg) -> None:
+    async def _ban_if_flooding(self, user: str, message: Msg) -> None:
         """Ban a user who floods: rejecting their messages costs CPU time that other users need.
 
         A busy daemon may never reach the flood rate, so the number of unhandled messages counts as well.

@@ -45,7 +45,7 @@ class NatsProcess:
         self._startup_error = ""
         self._draining = False
         self._client_throttle = LogThrottle()
-        self._server_throttle = LogThrottle()
+        self._prefix_throttle = LogThrottle()
         self.exited: asyncio.Task[str] = asyncio.create_task(self._relay_log(), name="nats-server output")
 
     @classmethod
@@ -178,6 +178,6 @@ class NatsProcess:
         if client := _CLIENT_PREFIX.match(text):
             suppressed = self._client_throttle.record_event(address_key(client[1]), now)
         else:
-            suppressed = self._server_throttle.record_event(re.sub(r"\d", "", text)[:_THROTTLE_PREFIX_LENGTH], now)
+            suppressed = self._prefix_throttle.record_event(re.sub(r"\d", "", text)[:_THROTTLE_PREFIX_LENGTH], now)
         if suppressed is not None:
             self._log.warning("nats-server", line=text[:_MAX_LOGGED_LENGTH], suppressed=suppressed)

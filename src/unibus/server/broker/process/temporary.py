@@ -66,7 +66,7 @@ class TemporaryNats:
 
 
 @asynccontextmanager
-async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterator[TemporaryNats]:
+async def temporary_nats(options: BrokerOptions, run_dir: Path) -> AsyncIterator[TemporaryNats]:
     """Run a server on `options.store_dir`, without syncing to disk. `run_dir` is created for its configuration.
 
     Raises:
@@ -101,11 +101,11 @@ async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterat
 async def restore_stream(options: BrokerOptions, path: Path, state: StreamState) -> StreamState:
     """Restore the snapshot at `path` into a new store and return the stream's state.
 
-    The caller syncs the result to disk. Errors are those of `temporary_server` and `snapshot.load`.
+    The caller syncs the result to disk. Errors are those of `temporary_nats` and `snapshot.load`.
     """
     options.store_dir.mkdir(mode=0o700)
-    async with temporary_server(options, options.run_dir) as server:
-        return await snapshot.load(server.conns, path, state, options)
+    async with temporary_nats(options, options.run_dir) as temporary:
+        return await snapshot.load(temporary.conns, path, state, options)
 
 
 async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:

@@ -129,7 +129,7 @@ class Inspection:
         return "it could not be compared with every replica" if self.unreachable else ""
 
 
-async def describe(conns: SystemConnections, name: str, local_server: str) -> StreamPlacement | None:
+async def describe(conns: SystemConnections, name: str, local_node: str) -> StreamPlacement | None:
     """Return a stream's placement, or None if it does not exist.
 
     Raises:
@@ -139,24 +139,24 @@ async def describe(conns: SystemConnections, name: str, local_server: str) -> St
     if response is None:
         return None
     if "name" not in response.get("cluster", {}):  # a standalone server
-        response["cluster"] = {"leader": local_server}
+        response["cluster"] = {"leader": local_node}
     stream = StreamPlacement.model_validate(response)
     if not stream.cluster.leader:
         raise BrokerUnavailableError(f"the stream {name} has no leader")
     return stream
 
 
-async def inspect(conns: SystemConnections, stream: StreamPlacement, server: str) -> Inspection:
-    """Check every message in the replica of `stream` on `server`.
+async def inspect(conns: SystemConnections, stream: StreamPlacement, node: str) -> Inspection:
+    """Check every message in the replica of `stream` on `node`.
 
     Raises:
         BrokerUnavailableError: The result would be inconclusive, for example because the replica is catching up.
     """
     offline = {follower.name for follower in stream.cluster.replicas if follower.offline}
-    replica = _Replica(conns, stream, server)
+    replica = _Replica(conns, stream, node)
     end = (await replica.fetch_counters()).last_seq
     peers = []
-    for name in set(stream.members) - offline - {server}:
+    for name in set(stream.members) - offline - {node}:
         with contextlib.suppress(BrokerUnavailableError):
             peer = _Replica(conns, stream, name)
             await peer.catch_up_with(replica)  # a lagging peer would understate where the stream ends
@@ -172,37 +172,37 @@ async def inspect(conns: SystemConnections, stream: StreamPlacement, server: str
                 await peer.catch_up_with(replica)
                 expected, _ = await peer.scan(end)
                 lost = max(lost, expected.count_missing_from(readable))
-            compared.add(peer.server)
+            compared.add(peer.node)
     if stream.cluster.replicas and not compared:
-        raise BrokerUnavailableError(f"{stream.name} on {server} cannot be compared with another replica yet")
+        raise BrokerUnavailableError(f"{stream.name} on {node} cannot be compared with another replica yet")
     if lost and stream.cluster.desired is not None:
         raise BrokerUnavailableError(f"{stream.name} is being copied between servers")
-    return Inspection(lost, tuple(sorted(set(stream.members) - compared - {server})))
+    return Inspection(lost, tuple(sorted(set(stream.members) - compared - {node})))
 
 
 @dataclass(frozen=True, slots=True)
 class _Replica:
     conns: SystemConnections
     stream: StreamPlacement
-    server: str
+    node: str
 
     def _unavailable(self, problem: str) -> BrokerUnavailableError:
-        return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
+        return BrokerUnavailableError(f"{self.stream.name} on {self.node} {problem}")
 
     async def fetch_counters(self) -> ReplicaState:
-        state = (await fetch_jsz(self.conns, self.server)).replicas.get(self.stream.name)
+        state = (await fetch_jsz(self.conns, self.node)).replicas.get(self.stream.name)
         if state is None:
             raise self._unavailable("is not loaded")
         return state
 
     async def fetch_raft_node(self) -> _RaftNode:
         group = self.stream.cluster.raft_group
-        request = {"server_name": self.server, "exact_match": True, "account": _ACCOUNT, "group": group}
+        request = {"server_name": self.node, "exact_match": True, "account": _ACCOUNT, "group": group}
         report = await self.conns.query(_Raftz, "PING.RAFTZ", request)
-        node = (report.root or {}).get(_ACCOUNT, {}).get(group)
-        if node is None or not node.committed:
+        raft_node = (report.root or {}).get(_ACCOUNT, {}).get(group)
+        if raft_node is None or not raft_node.committed:
             raise self._unavailable("is not replicating")
-        return node
+        return raft_node
 
     async def catch_up_with(self, other: "_Replica") -> None:
         target = (await other.fetch_raft_node()).committed
@@ -304,5 +304,5 @@ class _Replica:
 
     def _is_host_of(self, consumer: ConsumerInfo) -> bool:
         return not self.stream.cluster.replicas or (
-            consumer.cluster is not None and consumer.cluster.leader == self.server
+            consumer.cluster is not None and consumer.cluster.leader == self.node
         )

@@ -14,15 +14,15 @@ _SETTLE_DELAY = 0.5
 """Seconds for a leader or membership change to show in STREAM.INFO. JetStream responds before it applies one."""
 
 
-async def transfer_leadership(conns: SystemConnections, stream: StreamPlacement, server: str) -> None:
-    """Ask the stream's leader to hand over to `server`."""
-    if stream.cluster.leader != server:
-        await conns.js.request(f"STREAM.LEADER.STEPDOWN.{stream.name}", {"placement": {"preferred": server}})
+async def transfer_leadership(conns: SystemConnections, stream: StreamPlacement, node: str) -> None:
+    """Ask the stream's leader to hand over to `node`."""
+    if stream.cluster.leader != node:
+        await conns.js.request(f"STREAM.LEADER.STEPDOWN.{stream.name}", {"placement": {"preferred": node}})
         await asyncio.sleep(_SETTLE_DELAY)
 
 
-async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement], server: str) -> None:
-    """Discard the replicas on `server`, after confirming that an intact replica elsewhere leads each stream.
+async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement], node: str) -> None:
+    """Discard the replicas on `node`, after confirming that an intact replica elsewhere leads each stream.
 
     The caller must ensure that no other server is evacuated at the same time.
 
@@ -36,14 +36,14 @@ async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement],
             )
     sources = {}
     for stream in streams:
-        if server in stream.members:
-            sources[stream.name] = await _find_intact(conns, stream, server)
+        if node in stream.members:
+            sources[stream.name] = await _find_intact(conns, stream, node)
             await transfer_leadership(conns, stream, sources[stream.name])  # new replicas copy the leader
     for name, source in sources.items():
-        current = await describe(conns, name, server)
+        current = await describe(conns, name, node)
         if current is None or current.cluster.leader != source:
             raise BrokerUnavailableError(f"stream {name} is changing its leader; the rebuild will be retried")
-    await conns.system_js.request("SERVER.EVACUATE", {"peer": server})
+    await conns.system_js.request("SERVER.EVACUATE", {"peer": node})
     await asyncio.sleep(_SETTLE_DELAY)
 
 

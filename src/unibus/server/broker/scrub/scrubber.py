@@ -65,7 +65,7 @@ class Scrubber:
     Args:
         conns: The daemon's connections to the server.
         options: The node's settings.
-        server: The server's name.
+        node: The server's name.
         peers: Returns the names of the other servers that are up.
         loss_detector: Remembers across restarts whether the messages replica is suspect.
         log: Receives changes of status.
@@ -79,7 +79,7 @@ class Scrubber:
         self,
         conns: SystemConnections,
         options: BrokerOptions,
-        server: str,
+        node: str,
         peers: Callable[[], Sequence[str]],
         loss_detector: LossDetector,
         log: FilteringBoundLogger,
@@ -87,11 +87,11 @@ class Scrubber:
         self._conns = conns
         self._cluster = options.cluster
         self._interval = options.scrub_interval
-        self._server = server
+        self._node = node
         self._peers = peers
         self._loss_detector = loss_detector
         self._log = log
-        self._local_report = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
+        self._local_report = _Report(replicas={name: _status(name, node, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
         self._scrub_errors: dict[str, str] = {}
         self._rebuild_error = ""
@@ -129,14 +129,14 @@ class Scrubber:
         if self._cluster is None:
             await self._scrub_periodically()
         else:
-            await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
-            await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
+            await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._node), cb=self._on_status_request)
+            await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._node), cb=self._on_scrub_request)
             await wait_first(
                 self._poll_peers(wait_active), self._watch_membership(wait_active), self._scrub_periodically()
             )
 
-    async def check_readable(self, server: str | None = None) -> None:
-        """Check that the messages replica on `server` can be trusted.
+    async def check_readable(self, node: str | None = None) -> None:
+        """Check that the messages replica on `node` can be trusted.
 
         The default is the leader's replica, which answers all queries, such as where a room's messages end.
 
@@ -145,14 +145,14 @@ class Scrubber:
         """
         if self._cluster is None:
             return
-        if server is None:
-            stream = await describe(self._conns, STREAM, self._server)
-            server = stream.cluster.leader if stream else self._server
-        report = await self._fetch_report(server)
+        if node is None:
+            stream = await describe(self._conns, STREAM, self._node)
+            node = stream.cluster.leader if stream else self._node
+        report = await self._fetch_report(node)
         if report is None or not report.readable:
-            status = report.replicas[STREAM] if report else _status(STREAM, server, "unverified")
-            stream = await describe(self._conns, STREAM, self._server)
-            if stream is not None and self._alternatives(stream, server):
+            status = report.replicas[STREAM] if report else _status(STREAM, node, "unverified")
+            stream = await describe(self._conns, STREAM, self._node)
+            if stream is not None and self._alternatives(stream, node):
                 raise BrokerUnavailableError(f"{status}; try again, and check that every node is running")
 
     async def verify(self) -> list[ReplicaStatus]:
@@ -162,7 +162,7 @@ class Scrubber:
             BrokerUnavailableError: A stream has no leader.
         """
         streams = [stream for stream in await self._fetch_streams() if stream.cluster.replicas]
-        results = [await self._verify(stream, server) for stream in streams for server in stream.members]
+        results = [await self._verify(stream, node) for stream in streams for node in stream.members]
         results += [status for status in self.replicas if status.state == "rebuilding"]
         return [status for status in results if status.state != "intact"]
 
@@ -192,22 +192,22 @@ class Scrubber:
         if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
             raise BrokerUnavailableError("a stream changed its leader during the backup: try again")
 
-    async def _verify(self, stream: StreamPlacement, server: str) -> ReplicaStatus:
+    async def _verify(self, stream: StreamPlacement, node: str) -> ReplicaStatus:
         try:
-            result = await self._inspect(stream, server)
+            result = await self._inspect(stream, node)
         except BrokerUnavailableError as error:
-            return _status(stream.name, server, "unverified", error.message)
+            return _status(stream.name, node, "unverified", error.message)
         state: ReplicaState = "intact" if result.intact else "unverified"
-        return _status(stream.name, server, "damaged" if result.lost else state, str(result))
+        return _status(stream.name, node, "damaged" if result.lost else state, str(result))
 
-    async def _inspect(self, stream: StreamPlacement, server: str) -> Inspection:
+    async def _inspect(self, stream: StreamPlacement, node: str) -> Inspection:
         """Inspect any node's replica, and have that node scrub it if it is damaged."""
-        result = await inspect(self._conns, stream, server)
-        if result.lost and server == self._server:
+        result = await inspect(self._conns, stream, node)
+        if result.lost and node == self._node:
             self._wake.set()
         elif result.lost:
             with contextlib.suppress(nats.errors.Error):
-                await self._conns.core.publish(_SCRUB_SUBJECT.format(server))
+                await self._conns.core.publish(_SCRUB_SUBJECT.format(node))
         return result
 
     async def _scrub_periodically(self) -> None:
@@ -236,8 +236,8 @@ class Scrubber:
         """Update the status of one local replica. Return False if it needs another attempt soon."""
         self._scrub_errors.pop(name, None)
         try:
-            stream = await describe(self._conns, name, self._server)
-            if stream is not None and self._server in stream.members:
+            stream = await describe(self._conns, name, self._node)
+            if stream is not None and self._node in stream.members:
                 return await self._scrub_replica(stream)
             if stream is not None and self._cluster is not None and stream.under_replicated:
                 self._set_state(name, "rebuilding")
@@ -261,14 +261,14 @@ class Scrubber:
         previous = self._state(stream.name)
         if previous == "rebuilding" and stream.cluster.desired is not None:
             return False
-        result = await inspect(self._conns, stream, self._server)
+        result = await inspect(self._conns, stream, self._node)
         if result.lost and previous != "damaged":
             # Stop reads at once, but raise the alarm only if a second reading agrees.
             self._set_state(name, "unverified")
             if name == STREAM:
                 self._loss_detector.replica_suspect = True
                 self._local_report.matches_reachable = False
-            result = await inspect(self._conns, stream, self._server)
+            result = await inspect(self._conns, stream, self._node)
         if name == RECORDS_STREAM and (result.lost or result.intact):
             self.records_damaged = bool(result.lost and stream.cluster.replicas)
         if result.lost:
@@ -288,22 +288,22 @@ class Scrubber:
         """Whether the local messages replica and the peers that it matches cannot have lost the same messages."""
         if not self._loss_detector.replica_suspect:
             return True
-        compared = set(stream.members) - {self._server, *result.unreachable}
-        reports = [await self._fetch_report(server) for server in compared]
+        compared = set(stream.members) - {self._node, *result.unreachable}
+        reports = [await self._fetch_report(node) for node in compared]
         return any(report is not None and STREAM in report.replicas and report.readable for report in reports)
 
     async def _isolate(self, stream: StreamPlacement) -> None:
         """Move leadership and open consumers away from the local replica."""
-        alternatives = self._alternatives(stream, self._server)
+        alternatives = self._alternatives(stream, self._node)
         if self._cluster is None or not alternatives:
             return
-        reachable = [server for server in alternatives if server in self._peer_reports]
-        if stream.cluster.leader == self._server and reachable:
+        reachable = [node for node in alternatives if node in self._peer_reports]
+        if stream.cluster.leader == self._node and reachable:
             await rebuild.transfer_leadership(self._conns, stream, reachable[0])
         if stream.name == STREAM:
             all_consumers, _ = await list_consumers(self._conns)
             readers = [consumer for consumer in all_consumers if consumer.config.deliver_subject]
-            local = [reader.name for reader in readers if reader.cluster.get("leader") == self._server]
+            local = [reader.name for reader in readers if reader.cluster.get("leader") == self._node]
             await delete_consumers(self._conns, local)
 
     async def _rebuild_if_damaged(self) -> bool:
@@ -318,9 +318,9 @@ class Scrubber:
         try:
             await self._check_can_rebuild()
             streams = await self._fetch_streams()
-            await rebuild.evacuate(self._conns, streams, self._server)
+            await rebuild.evacuate(self._conns, streams, self._node)
         except BrokerUnavailableError as error:
-            self._rebuild_error = f"the replicas on {self._server} cannot be rebuilt yet: {error.message}"
+            self._rebuild_error = f"the replicas on {self._node} cannot be rebuilt yet: {error.message}"
             self._log.warning("replica rebuild postponed", reason=error.message)
             return False
         else:
@@ -334,30 +334,30 @@ class Scrubber:
     async def _check_can_rebuild(self) -> None:
         streams = await self._fetch_streams()
         for stream in streams:
-            if not self._alternatives(stream, self._server):
+            if not self._alternatives(stream, self._node):
                 raise BrokerUnavailableError(f"no other replica of {stream.name} is intact: restore a backup")
-        for server in {member for stream in streams for member in stream.members} - {self._server}:
-            report = await self._fetch_report(server)
+        for node in {member for stream in streams for member in stream.members} - {self._node}:
+            report = await self._fetch_report(node)
             if report is None:
-                raise BrokerUnavailableError(f"{server} does not respond: start that node")
+                raise BrokerUnavailableError(f"{node} does not respond: start that node")
             if report.evacuating or any(status.state == "rebuilding" for status in report.replicas.values()):
-                raise BrokerUnavailableError(f"waiting for {server} to rebuild first")
+                raise BrokerUnavailableError(f"waiting for {node} to rebuild first")
 
-    def _alternatives(self, stream: StreamPlacement, server: str) -> list[str]:
+    def _alternatives(self, stream: StreamPlacement, node: str) -> list[str]:
         """List the other servers whose replica of `stream` is not known to be damaged."""
         content = CONTENTS[stream.name]
         damaged = {status.node for status in self.replicas if status.damaged and status.content == content}
-        return [member for member in stream.members if member != server and member not in damaged]
+        return [member for member in stream.members if member != node and member not in damaged]
 
     async def _fetch_streams(self) -> list[StreamPlacement]:
-        return [stream for name in CONTENTS if (stream := await describe(self._conns, name, self._server))]
+        return [stream for name in CONTENTS if (stream := await describe(self._conns, name, self._node))]
 
     def _state(self, name: str) -> str | None:
         return self._local_report.replicas[name].state if name in self._local_report.replicas else None
 
     def _set_state(self, name: str, state: ReplicaState, detail: str = "") -> None:
         previous = self._state(name)
-        status = _status(name, self._server, state, detail)
+        status = _status(name, self._node, state, detail)
         self._local_report.replicas[name] = status
         if state != previous and (status.damaged or previous in {"damaged", "rebuilding"}):
             log = self._log.error if state == "damaged" else self._log.info
@@ -371,7 +371,7 @@ class Scrubber:
             with contextlib.suppress(BrokerUnavailableError):
                 for stream in await self._fetch_streams():
                     state = self._state(stream.name)
-                    member = self._server in stream.members
+                    member = self._node in stream.members
                     joined = member and state is None
                     left = not member and stream.under_replicated and state != "rebuilding"
                     if joined or left:
@@ -388,11 +388,11 @@ class Scrubber:
             if all(status.state == "intact" for status in self.replicas):
                 await wait_active(_IDLE_POLL_DELAY)
 
-    async def _fetch_report(self, server: str) -> _Report | None:
-        if server == self._server:
+    async def _fetch_report(self, node: str) -> _Report | None:
+        if node == self._node:
             return self._local_report
         try:
-            response = await self._conns.core.request(_STATUS_SUBJECT.format(server), timeout=_STATUS_TIMEOUT)
+            response = await self._conns.core.request(_STATUS_SUBJECT.format(node), timeout=_STATUS_TIMEOUT)
             return _Report.model_validate_json(response.data)
         except (OSError, nats.errors.Error, ValidationError):
             return None
@@ -404,5 +404,5 @@ class Scrubber:
         self._wake.set()
 
 
-def _status(stream: str, server: str, state: ReplicaState, detail: str = "") -> ReplicaStatus:
-    return ReplicaStatus(node=server, content=CONTENTS[stream], state=state, detail=detail)
+def _status(stream: str, node: str, state: ReplicaState, detail: str = "") -> ReplicaStatus:
+    return ReplicaStatus(node=node, content=CONTENTS[stream], state=state, detail=detail)

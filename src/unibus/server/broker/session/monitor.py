@@ -93,7 +93,7 @@ class NatsMonitor:
                     raise
             else:
                 failing_since = None
-            if self.context.server.needs_restart():
+            if self.context.backend.needs_restart():
                 raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
                 await asyncio.sleep(self.cluster.interval)

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class SessionScope:
-    """Owns everything that ends with one run of `server`.
+    """Owns everything that ends with one run of `backend`.
 
     Attributes:
         tasks: Run until the scope closes. If one raises, the run fails.
@@ -32,17 +32,17 @@ class SessionScope:
         fatal: Set if a restart would not help.
     """
 
-    def __init__(self, server: NatsBackend) -> None:
-        self._server = server
+    def __init__(self, backend: NatsBackend) -> None:
+        self._backend = backend
         self._cleanup = contextlib.AsyncExitStack()
         self.tasks = BackgroundTasks(self._on_task_error)
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.fatal: StartupError | None = None
 
-    async def start_server(self) -> None:
+    async def start_nats(self) -> None:
         """Start the server, and register it to be stopped by `close`."""
-        self.on_close(self._stop_server)
-        await self._server.start(self._fail)
+        self.on_close(self._stop_nats)
+        await self._backend.start(self._fail)
 
     def on_close(self, callback: Callable[[], Awaitable[object]]) -> None:
         """Register a cleanup callback. Callbacks run in reverse order."""
@@ -80,10 +80,10 @@ class SessionScope:
         finally:
             await cancel_tasks(task)
 
-    async def kill_server(self, error: BrokerUnavailableError) -> None:
+    async def kill_nats(self, error: BrokerUnavailableError) -> None:
         """Fail the run and stop a server that did not carry out a revocation."""
         self._fail(f"a revocation failed: {error.message}")
-        await self._server.kill()
+        await self._backend.kill()
 
     def _on_task_error(self, _name: str, error: Exception) -> None:
         if isinstance(error, StartupError):
@@ -95,8 +95,8 @@ class SessionScope:
         if not lost.cancelled():
             asyncio.get_running_loop().call_later(_EXIT_STATUS_DELAY, self._fail, lost.result())
 
-    async def _stop_server(self) -> None:
-        await self._server.stop(0.0 if self.failed.done() else STOP_TIMEOUT)
+    async def _stop_nats(self) -> None:
+        await self._backend.stop(0.0 if self.failed.done() else STOP_TIMEOUT)
 
     def _fail(self, reason: str) -> None:
         resolve_future(self.failed, reason)

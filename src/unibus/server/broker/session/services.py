@@ -76,7 +76,7 @@ class NatsSession:
             monotonic,
         )
         codec = CalloutCodec(
-            context.keys, self.monitor.status.server_id, context.server.lease, context.clock, os.urandom
+            context.keys, self.monitor.status.server_id, context.backend.lease, context.clock, os.urandom
         )
         callout = CalloutService(codec, authorizer, logins, monotonic)
         self.scope.on_close(callout.close)
@@ -96,7 +96,7 @@ class NatsSession:
             with contextlib.suppress(BrokerUnavailableError, TimeoutError):
                 async with asyncio.timeout(_FINAL_CHECKPOINT_TIMEOUT):
                     await self.context.loss_detector.update(self.conns)
-        if len(self.members.registry) and await self.context.server.drain():
+        if len(self.members.registry) and await self.context.backend.drain():
             await self.members.wait_disconnected(DRAIN_TIMEOUT)
 
     async def renew_certificate(self) -> None:
@@ -105,11 +105,11 @@ class NatsSession:
         Raises:
             BrokerUnavailableError: The reload failed.
         """
-        server = self.context.server
+        backend = self.context.backend
         async with self.monitor.poll_lock:  # JetStream does not respond during a reload
             before = await self.monitor.refresh()
-            await self.scope.guard(server.reload_certificates())
-            self.endpoint = await server.wait_ready()
+            await self.scope.guard(backend.reload_certificates())
+            self.endpoint = await backend.wait_ready()
             self.conns.set_tls(self.endpoint.tls)
             self.ingest_connections.set_tls(self.endpoint.tls)
             if self.monitor.cluster is not None:  # only a peer could confirm a route certificate by handshake
@@ -125,7 +125,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     """
     options = context.options
     log = context.log
-    endpoint = await context.server.wait_ready()
+    endpoint = await context.backend.wait_ready()
     monitor = await _connect(context, scope, endpoint)
     conns = monitor.conns
     status = monitor.status
@@ -141,7 +141,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     scope.on_close(consumers.close)
     await consumers.start()
 
-    members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_server)
+    members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_nats)
     await members.watch(context.keys.ingest.public)
     limits = _start_limits(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
@@ -181,8 +181,8 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsA
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
     scope.adopt(conns)
     status = await fetch_status(conns, endpoint.name)
-    await context.server.attach(conns)
-    digest = await context.server.config_digest()
+    await context.backend.attach(conns)
+    digest = await context.backend.config_digest()
 
     cluster = None
     if options.cluster is None:

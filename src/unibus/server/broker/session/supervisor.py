@@ -11,7 +11,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import BrokerUnavailableError, StartupError, StorageUnavailableError
 from unibus._util.tasks import backoff_delays, cancel_tasks, endless_task_error
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.external.server import ExternalNats
+from unibus.server.broker.external.backend import ExternalNats
 from unibus.server.broker.process.embedded import EmbeddedNats
 from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.session.scope import SessionScope
@@ -48,11 +48,11 @@ class NatsSupervisor:
         self._log = log
         external = options.external
         self.keys = external.keys if external else BrokerKeys.generate(secret_bytes)
-        self.server: NatsBackend
+        self.backend: NatsBackend
         if external:
-            self.server = ExternalNats(options, external, log, clock=time.time, random=secret_bytes)
+            self.backend = ExternalNats(options, external, log, clock=time.time, random=secret_bytes)
         else:
-            self.server = EmbeddedNats(options, self.keys, log)
+            self.backend = EmbeddedNats(options, self.keys, log)
         self.loss_detector = LossDetector(
             options.data_dir,
             log,
@@ -71,14 +71,14 @@ class NatsSupervisor:
         Raises:
             StartupError: The server cannot start. The message says what to change.
         """
-        server = self.server
+        backend = self.backend
         mode = self.options.mode
-        await server.prepare()
+        await backend.prepare()
         try:
             session = await self._start_session(context)
         except BrokerUnavailableError as error:
             raise StartupError(f"the broker cannot start: {error.message}") from error
-        self._log.info("broker ready", version=session.monitor.status.version, port=server.port, auth=mode.value)
+        self._log.info("broker ready", version=session.monitor.status.version, port=backend.port, auth=mode.value)
         self._task = asyncio.create_task(self._supervise(context), name="nats-server supervisor")
         self._task.add_done_callback(self._on_task_done)
 
@@ -141,9 +141,9 @@ class NatsSupervisor:
 
     async def _start_session(self, context: SessionContext) -> NatsSession:
         self.session = None
-        scope = SessionScope(self.server)
+        scope = SessionScope(self.backend)
         try:
-            await scope.start_server()
+            await scope.start_nats()
             # Published before the first login, so that no revocation can miss a connection.
             self.session = session = await scope.guard(open_session(context, scope))
             await scope.guard(session.accept_logins())

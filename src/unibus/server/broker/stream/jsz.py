@@ -38,7 +38,7 @@ class Jsz(BaseModel):
         return {stream.name: stream.state for account in self.account_details for stream in account.stream_detail}
 
 
-async def fetch_jsz(conns: SystemConnections, server: str) -> Jsz:
+async def fetch_jsz(conns: SystemConnections, server_name: str) -> Jsz:
     """Fetch the report of the server with this name."""
-    request = {"server_name": server, "exact_match": True, "account": "CORE", "streams": True}
+    request = {"server_name": server_name, "exact_match": True, "account": "CORE", "streams": True}
     return await conns.query(Jsz, "PING.JSZ", request)

@@ -72,7 +72,7 @@ def deduct_excess(limits: Sizes, used: Sizes) -> Sizes:
 class StreamLimits:
     """Applies the limits and tracks the usage.
 
-    `name` is this node's server, and `servers` returns the ids of the servers that are up, by name.
+    `name` is this node's server, and `server_ids` returns the ids of the servers that are up, by name.
 
     Attributes:
         current: The limits in force; None until they are known.
@@ -80,11 +80,15 @@ class StreamLimits:
     """
 
     def __init__(
-        self, conns: SystemConnections, name: str, servers: Callable[[], Mapping[str, str]], log: FilteringBoundLogger
+        self,
+        conns: SystemConnections,
+        name: str,
+        server_ids: Callable[[], Mapping[str, str]],
+        log: FilteringBoundLogger,
     ) -> None:
         self._conns = conns
         self._name = name
-        self._servers = servers
+        self._server_ids = server_ids
         self._log = log
         self._announced: dict[str, Sizes] = {}  # by server id, which changes at each restart
         self.current: Sizes | None = None
@@ -131,7 +135,7 @@ class StreamLimits:
     async def _fetch_limits(self, stream: StreamInfo) -> Sizes:
         group = stream.cluster
         names = {group.leader, *(peer.name for peer in group.replicas or ())} if group else {self._name}
-        ids = [server_id for name, server_id in self._servers().items() if name in names]
+        ids = [server_id for name, server_id in self._server_ids().items() if name in names]
         for server_id in ids:
             if server_id not in self._announced:
                 self._announced[server_id] = (await self._conns.query(_Varz, f"{server_id}.VARZ")).metadata

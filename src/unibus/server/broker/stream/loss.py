@@ -144,15 +144,15 @@ class LossDetector:
             return None
         return f"{self._checkpoint.lost}: restore a backup, or remove {self._path} to continue without them"
 
-    async def check_replica(self, conns: SystemConnections, server: str) -> None:
-        """Set `replica_suspect` if the replica on this node's `server` has less than the checkpoint recorded.
+    async def check_replica(self, conns: SystemConnections, server_name: str) -> None:
+        """Set `replica_suspect` if the replica on this node's `server_name` has less than the checkpoint recorded.
 
         Call this after each server start, before the cluster can purge. It proves no loss: the replica may have lagged,
         or been purged, just before it stopped.
         """
         try:
             checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
-            replica = (await fetch_jsz(conns, server)).replicas.get(STREAM)
+            replica = (await fetch_jsz(conns, server_name)).replicas.get(STREAM)
         except BrokerUnavailableError:
             self.replica_suspect = True
             return
@@ -220,8 +220,8 @@ class LossDetector:
                 raise
 
     async def _save(self, checkpoint: StreamCheckpoint) -> None:
-        unknown_members = self._checkpoint.model_extra or {}
-        checkpoint = checkpoint.model_copy(update={**unknown_members, "suspect": self.replica_suspect})
+        unknown_fields = self._checkpoint.model_extra or {}
+        checkpoint = checkpoint.model_copy(update={**unknown_fields, "suspect": self.replica_suspect})
         if time.monotonic() < self._uncounted_until:
             checkpoint = checkpoint.model_copy(update={"messages": None})
         if checkpoint == self._checkpoint and self._path.exists():

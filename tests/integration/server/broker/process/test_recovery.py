@@ -12,7 +12,7 @@ from tests.support.polling import eventually
 from unibus._errors import StartupError
 from unibus._machine.server_layout import NODE_START_TIMEOUT, RECOVERY_TIMEOUT
 from unibus.server.broker.process import binary
-from unibus.server.broker.process.temporary import temporary_server
+from unibus.server.broker.process.temporary import temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.daemon.sd_notify import STALL_TIMEOUT
 
@@ -78,7 +78,7 @@ def test_broker_gives_up_in_the_end(server: SlowServer) -> None:
 
 def test_temporary_server_waits(server: SlowServer) -> None:
     async def start() -> None:
-        async with temporary_server(server.options, server.options.run_dir) as temporary:
+        async with temporary_nats(server.options, server.options.run_dir) as temporary:
             assert temporary.conns.core.is_connected
 
     asyncio.run(server.run(start(), 1800))

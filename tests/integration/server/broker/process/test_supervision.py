@@ -37,7 +37,7 @@ from unibus.server.broker.process import launch
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.session.monitor import POLL_INTERVAL, UNRESPONSIVE_TIMEOUT
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.system_connections import SERVER_TIMEOUT, SystemConnections
+from unibus.server.broker.system_connections import SYSTEM_TIMEOUT, SystemConnections
 from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
 pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
@@ -199,7 +199,7 @@ async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> N
             pid = _server_pid(tmp_path)
             freeze(pid)
             now += 2 * UNRESPONSIVE_TIMEOUT  # as if an import had paused polling
-            await asyncio.sleep(POLL_INTERVAL + SERVER_TIMEOUT + 0.5)  # let one poll time out
+            await asyncio.sleep(POLL_INTERVAL + SYSTEM_TIMEOUT + 0.5)  # let one poll time out
             os.kill(pid, signal.SIGCONT)
             assert (await alice_conn.publish())["seq"] == 1
         assert broker.status().restarts == 0

@@ -27,7 +27,7 @@ from tests.support.snapshots import (
 from unibus._errors import BackupInvalidError, StorageUnavailableError
 from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.process.temporary import restore_stream, temporary_server, trial_restore
+from unibus.server.broker.process.temporary import restore_stream, temporary_nats, trial_restore
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream, snapshot
 from unibus.server.broker.stream.snapshot_check import check_snapshot
@@ -48,7 +48,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Files:
     options = BrokerOptions(tmp_path_factory.mktemp("source"), port=0)
 
     async def create() -> None:
-        async with temporary_server(options, options.run_dir) as server:
+        async with temporary_nats(options, options.run_dir) as server:
             await rooms_stream.ensure(server.conns, options.max_payload, keep_max_bytes=False)
             await server.conns.core.jetstream().publish(SUBJECT.decode(), b"frame")
 
@@ -59,7 +59,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Files:
 
 @pytest.fixture
 async def conns(tmp_path: Path) -> AsyncIterator[SystemConnections]:
-    async with temporary_server(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
+    async with temporary_nats(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
         yield server.conns
 
 
@@ -143,7 +143,7 @@ async def test_settings_in_a_snapshot_have_no_effect(files: Files, tmp_path: Pat
     (tmp_path / "snapshot").write_bytes(compress(tar(forged.items(), mtime="1.5")))
     options = BrokerOptions(tmp_path, port=0)
     assert await restore_stream(options, tmp_path / "snapshot", STATE) == STATE
-    async with temporary_server(options, tmp_path / "restarted") as server:
+    async with temporary_nats(options, tmp_path / "restarted") as server:
         config = await server.conns.js.stream_config(STREAM)
     assert config is not None
     assert not rooms_stream.differs(config, rooms_stream.build_config(options.max_payload))

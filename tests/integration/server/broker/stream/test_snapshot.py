@@ -11,7 +11,7 @@ from nats.aio.msg import Msg
 
 from tests.support.broker.harness import OTHER_ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
-from unibus.server.broker.process.temporary import restore_stream, temporary_server
+from unibus.server.broker.process.temporary import restore_stream, temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.snapshot import save, send_chunk
 from unibus.server.services.interfaces import StreamState
@@ -109,7 +109,7 @@ async def test_export_fails_when_broker_is_down(harness: BrokerHarness, tmp_path
 
 
 async def test_export_fails_on_closed_connection(tmp_path: Path) -> None:
-    async with temporary_server(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
+    async with temporary_nats(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
         await server.conns.core.close()
         with pytest.raises(BrokerUnavailableError, match="export from nats-server was interrupted: try again"):
             await save(server.conns, tmp_path / "copy")
@@ -120,7 +120,7 @@ async def test_chunk_is_retried_until_subscriber_exists(tmp_path: Path) -> None:
     async def on_chunk(chunk: Msg) -> None:
         await chunk.respond(chunk.data + b" taken")
 
-    async with temporary_server(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
+    async with temporary_nats(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
         conns = server.conns
         sending = asyncio.create_task(send_chunk(conns, "chunks", b"one", 5.0))
         await asyncio.sleep(0.3)
@@ -139,7 +139,7 @@ async def test_cancellation_reaches_pending_request(tmp_path: Path) -> None:
         finally:
             finished.set()
 
-    async with temporary_server(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
+    async with temporary_nats(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
         waiting = asyncio.create_task(server.conns.unless_lost(request()))
         await started.wait()
         waiting.cancel()

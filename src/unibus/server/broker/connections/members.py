@@ -102,11 +102,18 @@ class MemberConnections:
         if event["client"].get("user") == ingest_login and self.registry.get(cid) is None:
             return
         if message.subject.endswith(".DISCONNECT"):
-            counters = TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"])
-            self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._context.monotonic())
-            self.registry.remove(cid)
-            self._disconnected.set()
-        elif message.subject.endswith(".CONNECT") and not self.registry.mark_open(cid):
+            self._on_disconnect(cid, TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"]))
+        elif message.subject.endswith(".CONNECT"):
+            await self._on_connect(cid)
+
+    def _on_disconnect(self, cid: int, counters: TrafficCounters) -> None:
+        self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._context.monotonic())
+        self.registry.remove(cid)
+        self._disconnected.set()
+
+    async def _on_connect(self, cid: int) -> None:
+        """Mark a connection as open, and close it if it is unknown or was revoked during its login."""
+        if not self.registry.mark_open(cid):
             try:
                 await self._conns.kick(self._server_id, [cid])
             except BrokerUnavailableError as error:

@@ -162,11 +162,8 @@ class ConsumerManager:
         try:
             request = registry.parse_request(user, body)
             room = request.delivery.room
-            if (
-                request.replaces is not None
-                and (previous := self._registry.remove_owned(user, request.replaces)) is not None
-            ):
-                await self._delete(previous, revoked=False)  # otherwise it counts until it expires
+            if request.replaces is not None:
+                await self._close_replaced(user, request.replaces)
             response = await self._open(request)
         except UnibusError as error:
             self._on_delivery_rejected(user, room, error)
@@ -178,24 +175,53 @@ class ConsumerManager:
             self._in_flight -= Counter({user: 1})
         await reply(dump_json(response))
 
+    async def _close_replaced(self, user: str, token: str) -> None:
+        """Close a replaced delivery, which would otherwise count towards the user's limit until it expires."""
+        previous = self._registry.remove_owned(user, token)
+        if previous is not None:
+            await self._delete(previous, revoked=False)
+
     async def _open(self, request: registry.DeliveryRequest) -> dict[str, object]:
         delivery = request.delivery
         await self._authorize(delivery)
         self._registry.add(delivery)
         try:
-            return await self._create_consumer(request)
+            return await self._start_delivery(request)
         except BaseException as error:
             # The reader has lost access if `revoke` removed the delivery meanwhile, or if this is not a broker failure.
             revoked = self._registry.remove(delivery.token) is None or not isinstance(error, BrokerUnavailableError)
             await self._delete(delivery, revoked=revoked)
             raise
 
-    async def _create_consumer(self, request: registry.DeliveryRequest) -> dict[str, object]:
-        """Create the consumer, which pushes the room's frames to the reader, and return the response."""
-        state = await rooms_stream.fetch_state(self._conns)
+    async def _start_delivery(self, request: registry.DeliveryRequest) -> dict[str, object]:
+        """Make JetStream push the room's frames to the reader, and return the response."""
         delivery = request.delivery
+
+        # 1. Find the frame to start after.
+        state = await rooms_stream.fetch_state(self._conns)
         numbering = state.numbering
-        last = numbering.end(state.last)
+        after, response = await self._find_start(request, numbering, state.last)
+
+        # 2. Create the consumer.
+        self._check_open(delivery)  # a consumer starts delivering at once
+        info = await self._create_consumer(delivery, numbering.sequence(after))
+
+        # 3. Check the consumer's replica. Damage on disk cannot affect a reader who wants only new messages.
+        if after < numbering.end(state.last):
+            await self._check_replica(consumer_host(info))
+
+        # 4. Check that access was not revoked meanwhile. The policy knows of a removal before `revoke` is called.
+        self._check_open(delivery)
+        if log_sequence := await self._authorize(delivery):
+            response["log"] = log_sequence  # the reader must know every deletion before it reads
+        return {"after": after, **response}
+
+    async def _find_start(
+        self, request: registry.DeliveryRequest, numbering: Numbering, last_sequence: int
+    ) -> tuple[int, dict[str, object]]:
+        """Return the frame number to start after, and the other response fields that describe the stream."""
+        delivery = request.delivery
+        last = numbering.end(last_sequence)
         # Starting beyond the end would skip the next frames to arrive.
         after = last if request.after is None else min(request.after, last)
         response: dict[str, object] = {"discontinuities": numbering.to_json()} if numbering.discontinuities else {}
@@ -207,25 +233,21 @@ class ConsumerManager:
                     await self._check_replica(None)  # a damaged leader would report that the room ends early
                     after, response["last"] = await self._seek(request, after, numbering)
                 if request.checkpoint:
-                    after, fields = await self._resume(request.checkpoint, after, numbering, state.last)
+                    after, fields = await self._resume(request.checkpoint, after, numbering, last_sequence)
                     response |= fields
-        self._check_open(delivery)  # a consumer starts delivering at once
+        return after, response
+
+    async def _create_consumer(self, delivery: registry.Delivery, after_sequence: int) -> dict[str, object]:
+        """Create the delivery's consumer and return JetStream's consumer info."""
+        server_id = self._identity.server_id if self._identity else None
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
         info = await self._conns.js.request_or_none(
             f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
-            registry.build_consumer_request(
-                delivery, numbering.sequence(after), self._identity.server_id if self._identity else None
-            ),
+            registry.build_consumer_request(delivery, after_sequence, server_id),
         )
         if info is None:
             raise BrokerUnavailableError("the message stream is missing: restore a backup")
-        if after < last:  # damage on disk cannot affect a reader who wants only new messages
-            await self._check_replica(consumer_host(info))
-        # Access may have been revoked meanwhile. Ask the policy too, because it knows before `revoke` is called.
-        self._check_open(delivery)
-        if log_sequence := await self._authorize(delivery):
-            response["log"] = log_sequence  # the reader must know every deletion before it reads
-        return {"after": after, **response}
+        return info
 
     def _check_open(self, delivery: registry.Delivery) -> None:
         if delivery not in self._registry:

@@ -125,7 +125,8 @@ class IngestService:
             return
         if self._enforced:
             self._members.traffic.exempt(user, len(message.data))
-        if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
+        frame = PendingFrame(user, room, message.data, message.reply, time.monotonic())
+        if rejection := self._enqueue(frame):
             await self._reply(message.reply, self._reject(rejection))
             await self._ban_if_flooding(user, message)
         else:
@@ -140,9 +141,11 @@ class IngestService:
         await self._ban_if_flooding(user, message)
 
     def _ignores(self, user: str) -> bool:
-        return self._closed or not (
-            user in self._connections.users if self._enforced else admission.is_valid_subject_token(user)
-        )
+        if self._closed:
+            return True
+        if self._enforced:
+            return user not in self._connections.users
+        return not admission.is_valid_subject_token(user)
 
     def _accepts_reply(self, user: str, reply: str) -> bool:
         return admission.is_valid_reply_subject(reply, user if self._enforced else None)
@@ -181,7 +184,8 @@ class IngestService:
     async def _process(self, frame: PendingFrame) -> None:
         try:
             rejection = await self._authorize(frame)
-            await self._reply(frame.reply, self._reject(rejection) if rejection else await self._store(frame))
+            response = self._reject(rejection) if rejection else await self._store(frame)
+            await self._reply(frame.reply, response)
         finally:
             self._queue.finish(frame)
             self._dispatch()
@@ -215,18 +219,28 @@ class IngestService:
             return self._reject(admission.over_quota(error))
         except (nats.errors.Error, OSError) as error:
             return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))
-        ack = json.loads(reply.data)
+        return self._handle_ack(frame, reply.data, last_sequence)
+
+    def _handle_ack(self, frame: PendingFrame, raw_ack: bytes, last_sequence: int) -> bytes:
+        """Record JetStream's acknowledgement and return the sender's reply, in which `seq` is the frame number.
+
+        `last_sequence` was in use before the frame was published. A new frame at or below it reveals data loss.
+        """
+        ack = json.loads(raw_ack)
         if "error" in ack:
             self._context.hooks.on_frame_rejected(StorageUnavailableError.code)
-            return reply.data
+            return raw_ack
         number = self._context.loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
         if number is None:
             return self._reject(unavailable("the message store is recovering from data loss: try again"))
         if not ack.get("duplicate"):
-            self._context.hooks.on_frame_stored(len(frame.data))
-            if self._quota is not None:
-                self._quota.count(frame.user, frame.room, len(frame.data))
-        return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
+            self._count_stored(frame)
+        return raw_ack if number == ack["seq"] else dump_json({**ack, "seq": number})
+
+    def _count_stored(self, frame: PendingFrame) -> None:
+        self._context.hooks.on_frame_stored(len(frame.data))
+        if self._quota is not None:
+            self._quota.count(frame.user, frame.room, len(frame.data))
 
     def _reject(self, rejection: Rejection) -> bytes:
         self._context.hooks.on_frame_rejected(rejection.type)

@@ -60,7 +60,7 @@ class StreamAdmin:
         return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
 
     async def capacity(self) -> Capacity:
-        """Return the room for an import, within the storage limit and the free space of this node's disk."""
+        """Return the space available for an import, within the storage limit and the free space of this node's disk."""
         limit = await self._capacity_within_limit()
         disk = None if self._options.external else measure_space(self._options.store_dir)
         if disk is None:
@@ -123,7 +123,7 @@ class ClusterAdmin:
     async def remove_peer(self, node: str) -> None:
         """Remove a node from the cluster, unless it may hold the only intact replica.
 
-        The cluster replaces its replicas if it can. This is idempotent.
+        The cluster recreates the node's replicas on other nodes if it can. Repeating the call is safe.
         """
         for replica in self._supervisor.running().scrubber.replicas:
             if replica.damaged and replica.node != node:

@@ -1,4 +1,4 @@
-"""The data plane as the daemon sees it: assembles this package, applies membership changes and reports status."""
+"""The daemon's entry point to this package: starts nats-server, applies membership changes and reports status."""
 
 import contextlib
 import time
@@ -32,7 +32,7 @@ from unibus.server.services.limits.reserve import SpaceReserve
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 _NATS_STATUS_FIELDS = ("version", "listen", "jetstream", "durable", "sync_interval", "tls", "tls_not_after")
-MAX_INLINE_BYTES = 5120  # with a sealed key, this fits in the 8 KiB that clients accept
+MAX_INLINE_BYTES = 5120  # a record of this size and a sealed key fit in the 8 KiB that clients accept
 
 
 class Broker:
@@ -42,7 +42,7 @@ class Broker:
         supervisor: Starts, restarts and stops nats-server.
         policy: The source of users' current rights.
         log: The daemon's logger.
-        hooks: Report what happens.
+        hooks: Callbacks for the audit log and the metrics.
         clock: Returns the Unix time, in seconds.
         monotonic: A monotonic clock, in seconds.
         peers: Confirms removals with the other nodes; None for a single node.
@@ -91,17 +91,17 @@ class Broker:
         """Start nats-server and wait until it accepts logins.
 
         Raises:
-            StartupError: The server cannot start. The message says what to change.
+            StartupError: nats-server cannot start. The message says what to change.
         """
         await self.supervisor.start(self._context)
 
     async def stop(self) -> None:
-        """Shut down. An embedded server has exited when this returns."""
+        """Shut down. An embedded nats-server has exited when this returns."""
         await self.supervisor.stop()
 
     @property
     def client_port(self) -> int:
-        """The port that members connect to. It is stable across server restarts."""
+        """The port that members connect to. It is stable across nats-server restarts."""
         return self._backend.port
 
     @property
@@ -118,7 +118,7 @@ class Broker:
             await session.renew_certificate()
 
     def status(self) -> BrokerStatus:
-        """Return the broker's part of `/healthz`, as last read from the server."""
+        """Return the broker's part of `/healthz`, as last read from nats-server."""
         session = self.supervisor.session
         down_reason = self.supervisor.down_reason
         nats_status = session.monitor.status if session and not down_reason else None
@@ -154,10 +154,12 @@ class Broker:
     def open_relay(
         self, client_address: str, *, forwarded: bool
     ) -> contextlib.AbstractAsyncContextManager[RelayedConnection]:
-        """Connect to nats-server for a WebSocket client of the HTTP port, which a proxy may have `forwarded`.
+        """Connect to nats-server for a WebSocket client of the HTTP port.
+
+        `forwarded` says whether a trusted proxy reported `client_address`.
 
         Raises:
-            BrokerUnavailableError: The server is down.
+            BrokerUnavailableError: nats-server is down.
         """
         session = self.supervisor.running()
         return open_relay(session.endpoint, session.members.registry, client_address, forwarded=forwarded)
@@ -168,19 +170,23 @@ class Broker:
         if session is None or session.scope.failed.done():
             return
         if self.private and self._options.cluster is None:
-            # Skip offline users, who fetch the log when they connect. Only a single embedded server knows who they are.
+            # Skip offline users, who fetch the log when they connect. Only a single node knows who is offline.
             users = session.members.registry.connected(users)
         with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
             for user, body in build_announcements(users, record, sealed, private=self.private):
                 await session.conns.core.publish(events(user), body)
 
     async def revoke_room(self, user: str, room: str) -> None:
-        """Revoke a user's access to a room. Nothing is delivered or accepted for it after this returns."""
+        """Revoke a user's access to a room.
+
+        After this returns, this node neither delivers the room's frames to the user nor accepts the user's frames for
+        the room.
+        """
         if (session := self.supervisor.session) is not None:
             await session.members.disconnect(user, room)
 
     async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> list[str]:
-        """Wait until the other nodes, if there are any, have applied a record. Return those that did not confirm it."""
+        """Wait until any other nodes have applied a record, and return the nodes that did not confirm."""
         return [] if self._peers is None else await self._peers.wait_confirmed(log, position, revoked)
 
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
@@ -194,7 +200,7 @@ class Broker:
             return False  # the next sweep retries
 
     async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
-        """Erase a deleted frame, and return whether that is settled. A failure is only logged."""
+        """Erase a deleted frame, and return True. After a failure, log it and return False to ask for a retry."""
         try:
             session = self.supervisor.writable()
             await session.scrubber.check_readable()  # a damaged replica would report that the frame is gone
@@ -215,7 +221,7 @@ class Broker:
 
 
 def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dict[str, Any]:
-    """Return the fields of `BrokerStatus` that need a session. Most also need the server to be up."""
+    """Return the fields of `BrokerStatus` that need a session. Most also need nats-server to be up."""
     fields: dict[str, Any] = {
         "reserve": session.limits is not None,
         "cluster": session.monitor.cluster.status if session.monitor.cluster else None,
@@ -234,9 +240,11 @@ def build_announcements(
 ) -> Iterator[tuple[str, bytes]]:
     """Yield each user with the JSON that announces the log's new head.
 
-    On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once,
-    which took 11 s for 2,000 clients. Elsewhere members could publish an announcement, and a record's signature does
-    not prove that it was appended. A record is included only if nobody but its readers can receive it.
+    On a `private` bus, the announcement includes the record, if it is small enough, and the user's sealed key.
+    Otherwise all users would fetch both at once, which took 11 s for 2,000 clients.
+
+    On any other bus, the announcement has only the head. Others could read it there, or publish a false announcement,
+    and a record's signature does not prove that the record was appended.
     """
     event: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
     if private and len(record.raw) <= MAX_INLINE_BYTES:

@@ -1,7 +1,8 @@
 """The daemon's own connections to nats-server, one per account. Every request has a timeout.
 
-A broken connection ends the session, because a server that the daemon cannot control could keep a removed member
-connected. Only the AUTH connection reconnects: unknown clients can overload it, and nobody can log in while it is down.
+A broken connection ends the session, because a nats-server that the daemon cannot control could keep a removed member
+connected. The AUTH connection and the ingest service's connections reconnect instead, because clients can overload
+them. Nobody can log in while the AUTH connection is down.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ from unibus.server.store.jetstream import JetStream
 
 JETSTREAM_TIMEOUT = 5.0
 SYSTEM_TIMEOUT = 2.0
-"""Short, because system requests need no disk access and revocations wait for them."""
+"""Seconds to wait for a system request. Short, because such requests need no disk and revocations wait for them."""
 _PING_INTERVAL = 5
 _RETRY_INTERVAL = 0.01
 _HANDSHAKE_RETRIES = 2
@@ -59,7 +60,7 @@ class SessionJetStream(JetStream):
 
 @dataclass(frozen=True, slots=True)
 class SystemConnections:
-    """Connections to the accounts CORE, AUTH and SYS. `lost` resolves to the reason when one closes permanently."""
+    """Connections to the accounts CORE, AUTH and SYS. `lost` resolves to the reason when any closes permanently."""
 
     core: nats_compat.HardenedClient
     auth: nats_compat.HardenedClient
@@ -95,7 +96,7 @@ class SystemConnections:
         return cls(core, auth, system, lost, closed)
 
     async def close(self) -> None:
-        """Close all three connections, even if the server is gone."""
+        """Close all three connections, even if nats-server is gone."""
         if not self.lost.done():
             self.lost.cancel()
         # close() does not wait for a connection that nats-py is already closing, and can hang on one that breaks during
@@ -122,21 +123,21 @@ class SystemConnections:
         return SessionJetStream(self.system, SYSTEM_TIMEOUT, self.lost)
 
     async def whoami(self, client: Client) -> dict[str, object]:
-        """Return the server's USER.INFO for a connection: its account and server."""
+        """Return nats-server's USER.INFO for a connection: the connection's account and the `server_id`."""
         return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SYSTEM_TIMEOUT)
 
     @property
     def server_id(self) -> str:
-        """The server's id (`N…`)."""
+        """nats-server's id (`N…`)."""
         return str(self.core.server_info["server_id"])
 
     @property
     def server_xkey(self) -> str:
-        """The server's curve key (`X…`)."""
+        """nats-server's curve key (`X…`)."""
         return str(self.auth.server_info.get("xkey", ""))
 
     async def unless_lost(self, request: Awaitable[T]) -> T:
-        """Await a request, failing fast where nats-py would keep waiting.
+        """Await a request, but fail as soon as a connection is lost. nats-py would wait for the request's timeout.
 
         Raises:
             TimeoutError: A connection broke.
@@ -160,7 +161,7 @@ class SystemConnections:
             raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error
 
     async def kick(self, server_id: str, cids: Sequence[int]) -> None:
-        """Disconnect clients, ignoring unknown ids. The server closes them just after it responds."""
+        """Disconnect clients, ignoring unknown ids. nats-server closes them just after it responds."""
         for start in range(0, len(cids), _MAX_CONCURRENT_KICKS):
             kicks = (
                 self.request_system(f"{server_id}.KICK", {"cid": cid})
@@ -181,7 +182,7 @@ async def connect_core(address: str, keys: BrokerKeys, log: FilteringBoundLogger
     """Open another connection to CORE. It does not reconnect, and the caller closes it.
 
     Raises:
-        BrokerUnavailableError: The server cannot be reached or rejects the login.
+        BrokerUnavailableError: nats-server cannot be reached or rejects the login.
     """
     try:
         client, _ = await _connect(address, keys.core, asyncio.get_running_loop().create_future(), log, tls)
@@ -195,10 +196,10 @@ async def connect_ingest(
 ) -> Client:
     """Connect to the members' account. The caller closes the connection.
 
-    It reconnects by itself, so that members who overload it cannot restart the server.
+    The connection reconnects by itself, so that members who overload it cannot force a restart of nats-server.
 
     Raises:
-        BrokerUnavailableError: The server cannot be reached or rejects the login.
+        BrokerUnavailableError: nats-server cannot be reached or rejects the login.
     """
     try:
         client, _ = await _connect(address, keys.ingest, asyncio.get_running_loop().create_future(), log, tls)
@@ -212,8 +213,8 @@ async def _connect(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
 ) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
     """Return the client, and an event that is set once nats-py has finished closing it."""
-    # On a stalled machine, nats-server stops waiting for the handshake and greets in plaintext. That either breaks the
-    # handshake, or is dropped unread, after which both sides wait until one gives up.
+    # On a stalled machine, nats-server stops waiting for the handshake and greets in plaintext. The greeting either
+    # breaks the handshake or is dropped unread, after which both sides wait until a timeout. So retry.
     for _ in range(_HANDSHAKE_RETRIES if tls else 0):
         with contextlib.suppress(ssl.SSLError, TimeoutError, nats.errors.Error):
             return await _connect_once(address, key, lost, log, tls)
@@ -236,7 +237,7 @@ async def _connect_once(
     async def on_error(error: Exception) -> None:
         # Exceptions from our subscription handlers arrive here too.
         if isinstance(error, OSError) and not client.is_connected:
-            return  # a failed reconnect; the supervisor reports a server that is down
+            return  # a failed reconnect; the supervisor reports a nats-server that is down
         suppressed = throttle.record_event(asyncio.get_running_loop().time())
         if suppressed is not None:
             text = repr(error)[:_MAX_ERROR_LENGTH]
@@ -265,9 +266,10 @@ async def _connect_once(
 
 
 async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], timeout: float) -> T:
-    """Send a request to the server and turn any failure into BrokerUnavailableError.
+    """Send a request to nats-server and turn any failure into BrokerUnavailableError.
 
-    There are no responders while the server reloads its configuration. Nothing was done then, so retrying is safe.
+    There are no responders while nats-server reloads its configuration. A request without responders had no effect, so
+    it is retried.
     """
     try:
         async with asyncio.timeout(timeout):

@@ -1,1 +1,1 @@
-"""Authentication and permissions of NATS connections. The policy is injected; the store is never read."""
+"""Authentication and permissions of NATS connections. Users' rights come from the `AccessPolicy`."""

@@ -1,4 +1,4 @@
-"""Authenticates NATS logins and decides their permissions. A revocation during the decision always wins."""
+"""Authenticates NATS logins and decides their permissions. A login that is revoked meanwhile is rejected."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -73,7 +73,7 @@ class LoginAuthorizer:
     Args:
         options: The node's settings.
         policy: The source of users' current rights.
-        registry: The connections on this server.
+        registry: The connections to this node.
         traffic: Holds the temporary bans.
         log: Where outcomes are reported.
         is_revoking: Returns whether a revocation for a user is still in progress.
@@ -126,7 +126,7 @@ class LoginAuthorizer:
         user = self._claimed_user(attempt)
         forwarded = attempt.cid in self._registry.forwarded
         self._authenticator.authenticate(attempt, user, self._policy.bus_id(), self._monotonic(), forwarded=forwarded)
-        # A later revocation of the device finds the connection in the registry, as nothing awaits until it is there.
+        # Nothing may await between this check and `_register`, or a revocation of the device could miss the connection.
         self._policy.require_device(attempt.unverified_device)
         rooms = requested_rooms(attempt)
         if not self._registry.claim_relay(attempt.cid, user):
@@ -142,7 +142,7 @@ class LoginAuthorizer:
             self._policy.require_device(attempt.unverified_device)  # the policy may have read newer records
             await self._prepare(user)
         except BaseException:
-            if not connection.is_open:  # an open connection stays registered until the server reports its end
+            if not connection.is_open:  # an open connection stays registered until nats-server reports its end
                 self._registry.remove(attempt.cid)
             raise
         if connection.revoked or self._is_revoking(user):
@@ -152,7 +152,7 @@ class LoginAuthorizer:
         return grants
 
     def _claimed_user(self, attempt: LoginAttempt) -> str:
-        """Return the user of the device that the attempt names. An unknown key stands for itself."""
+        """Return the user of the device that the attempt names. For an unknown device, return its key."""
         return self._policy.user_of(attempt.unverified_device) or attempt.unverified_device.nkey
 
     def _register(self, attempt: LoginAttempt) -> RegisteredConnection:

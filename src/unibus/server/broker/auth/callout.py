@@ -1,7 +1,8 @@
 """Serves nats-server's auth callout: queues its requests, has `LoginAuthorizer` decide them, and responds.
 
-Errors and timeouts count as a rejection. Each daemon responds only to its own server, because a lagging node could
-admit a removed member. A login storm does not starve the daemon's other work.
+Errors and timeouts count as a rejection. Each daemon responds only to its own nats-server, because a lagging node could
+admit a removed member. Requests are read in short time slices, so that a login storm does not starve the daemon's other
+work.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ from unibus.server.broker.settings.keys import BrokerKeys
 
 MAX_CONCURRENT_LOGINS = 512
 _MAX_REQUEST_BYTES = 65_536
-"""500 rooms take 20,000 bytes; the rest is for the client's TLS certificates."""
+"""The largest callout request. 500 rooms takes 20,000 bytes; the rest is for the client's TLS certificates."""
 _DECISION_TIMEOUT = AUTH_TIMEOUT * 0.75
 _TIME_SLICE = 0.005
 """Seconds spent reading requests before other tasks get a turn."""
@@ -35,11 +36,11 @@ _TIME_SLICE = 0.005
 
 @dataclass(frozen=True, slots=True)
 class CalloutCodec:
-    """Decodes the callout requests of one server run, and encodes the responses.
+    """Decodes the callout requests of one run of nats-server, and encodes the responses.
 
     Attributes:
         keys: The daemon's keys.
-        server_id: The server's id (`N…`).
+        server_id: nats-server's id (`N…`).
         lease: Seconds after which a connection must log in again, plus up to 50% jitter; None for no limit.
         clock: The Unix time, in seconds.
         random: Returns the given number of random bytes.
@@ -55,7 +56,7 @@ class CalloutCodec:
         """Decrypt and verify a request.
 
         Raises:
-            InvalidInputError: The request is malformed, expired or not from this server.
+            InvalidInputError: The request is malformed, expired or not from this nats-server.
         """
         return callout_protocol.decode_request(
             message.data, _server_xkey(message), self.keys, self.server_id, int(self.clock())
@@ -78,7 +79,7 @@ class CalloutCodec:
 
 
 class CalloutService:
-    """The auth callout service for one server run. `monotonic` is a monotonic clock, in seconds."""
+    """The auth callout service for one run of nats-server. `monotonic` is a monotonic clock, in seconds."""
 
     def __init__(
         self, codec: CalloutCodec, authorizer: LoginAuthorizer, log: LoginLog, monotonic: Callable[[], float]
@@ -95,8 +96,8 @@ class CalloutService:
     async def start(self, connection: Client, server_xkey: str | None = None) -> None:
         """Start responding. Until then only the daemon can connect.
 
-        `connection` is in the AUTH account. In a cluster, `server_xkey` is our server's curve key (`X…`), and requests
-        from other servers are ignored.
+        `connection` is in the AUTH account. In a cluster, `server_xkey` is our nats-server's curve key (`X…`), and
+        requests from other nodes are ignored.
         """
 
         async def on_request(message: Msg) -> None:

@@ -31,7 +31,7 @@ XKEY_HEADER = "Nats-Server-Xkey"
 _XKEY_PREFIX = b"xkv1"
 _AUDIENCE = "nats-authorization-request"
 _USER_NKEY = re.compile(r"U[A-Z2-7]{55}")
-"""A user's public nkey. The server generates a new one for each request."""
+"""A user's public nkey. nats-server generates a new one for each request."""
 
 
 class _ClientInfo(BaseModel):
@@ -64,13 +64,13 @@ class LoginAttempt:
     """A connection's request to log in.
 
     Attributes:
-        server_id: The server's id (`N…`).
-        ephemeral_nkey: The key that the server generated for this request.
-        cid: The connection's id on the server.
+        server_id: nats-server's id (`N…`).
+        ephemeral_nkey: The key that nats-server generated for this request.
+        cid: The connection's id on nats-server.
         nkey: The client's login key.
         certificate: The login key's certificate, from the auth token.
         room_filter: The rest of the auth token, which may list rooms.
-        server_xkey: The server's curve key (`X…`).
+        server_xkey: nats-server's curve key (`X…`).
         is_reauth: Whether this connection was admitted before.
     """
 
@@ -94,17 +94,17 @@ class LoginAttempt:
 
 
 def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: str, now: int) -> LoginAttempt:
-    """Decrypt a callout request and verify that our own server signed it.
+    """Decrypt a callout request and verify that our own nats-server signed it.
 
     Args:
         body: The encrypted request.
-        server_xkey: The server's curve key, from the request header.
+        server_xkey: nats-server's curve key, from the request header.
         keys: The daemon's keys.
-        server_id: Our server's id (`N…`).
+        server_id: Our nats-server's id (`N…`).
         now: The Unix time, in seconds.
 
     Raises:
-        InvalidInputError: The request is malformed, expired or not from this server.
+        InvalidInputError: The request is malformed, expired or not from this nats-server.
     """
     claims = nats_jwt.decode(_decrypt(body, server_xkey, keys.curve), server_id, kind="N")
     expires = claims.get("exp")
@@ -158,8 +158,8 @@ def restore_login(attempt: LoginAttempt, connection: RegisteredConnection) -> Lo
     """Restore the original login of an open connection that nats-server is reauthenticating.
 
     nats-server has discarded the nkey and token by then, but not the signature, which is verified again. If the client
-    sent a second CONNECT, its new values must be ignored: nats-server before 2.12.8 lets it keep its subscriptions, and
-    a later removal finds connections by their rooms.
+    sent a second CONNECT, its new values must be ignored: nats-server before 2.12.8 lets the client keep its
+    subscriptions, and a later removal finds connections by their rooms.
     """
     room_filter = ROOMS_PREFIX + ",".join(sorted(connection.rooms or ()))
     return replace(
@@ -197,12 +197,12 @@ def build_approval(
 
 
 def build_rejection(attempt: LoginAttempt, reason: str, keys: BrokerKeys, now: int) -> str:
-    """Build the response that rejects a connection. `reason` goes to the server's log, not to the client."""
+    """Build the response that rejects a connection. `reason` goes to nats-server's log, not to the client."""
     return _sign_response(attempt, {"error": reason}, keys, now)
 
 
 def encrypt_response(response: str, server_xkey: str, curve: PrivateKey, nonce: bytes) -> bytes:
-    """Encrypt a response for the server's curve key. `nonce` is 24 fresh random bytes."""
+    """Encrypt a response for nats-server's curve key. `nonce` is 24 fresh random bytes."""
     return _XKEY_PREFIX + _box(curve, server_xkey).encrypt(response.encode(), nonce)
 
 
@@ -223,7 +223,7 @@ def _decrypt(body: bytes, server_xkey: str, curve: PrivateKey) -> bytes:
 
 @lru_cache(maxsize=4)
 def _box(curve: PrivateKey, server_xkey: str) -> Box:
-    """Derive the shared key, which is constant while the server runs."""
+    """Derive the shared key, which is constant while nats-server runs."""
     return Box(curve, PublicKey(decode_public(server_xkey, "X")))
 
 

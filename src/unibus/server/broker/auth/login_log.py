@@ -30,7 +30,7 @@ class LoginLog:
         self._on_decision(attempt.unverified_device.nkey, attempt.host, None)
 
     def rejected(self, attempt: LoginAttempt, error: UnibusError) -> None:
-        """Report a rejected login. The client is told no reason, so the log has it."""
+        """Report a rejected login. nats-server tells the client no reason, so the reason is logged."""
         self.write("info", "login rejected", **_fields(attempt, error))
         self._on_decision(attempt.unverified_device.nkey, attempt.host, error)
 

@@ -15,7 +15,7 @@ MAX_FIFO_WAIT = 0.25
 MAX_WAIT = 1.5
 """Seconds after which a response would miss `config.AUTH_TIMEOUT`."""
 MAX_QUEUED_LOGINS = 20_000
-"""Each queued login takes a few kilobytes."""
+"""Limits the queue's memory use: each queued login takes a few kilobytes."""
 
 
 class LoginQueue(Generic[T]):

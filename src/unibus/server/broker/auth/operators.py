@@ -76,9 +76,10 @@ def validate_update(config: Mapping[str, object], data: bytes) -> dict[str, obje
 
 
 class OperatorProxy:
-    """Serves the operators connected to one server.
+    """Serves the operators connected to one node.
 
-    `node` is its name in a cluster, otherwise None. `relayed` is `ConnectionRegistry.relayed`.
+    `node` is the node's name in a cluster, otherwise None. `relayed` has the client address of each connection that
+    comes through the HTTP port, by connection id.
     """
 
     def __init__(

@@ -1,1 +1,1 @@
-"""The other servers and daemons of a cluster, as one node sees them."""
+"""The other nodes of a cluster, as one node sees them."""

@@ -1,6 +1,6 @@
-"""Polls the cluster through this node's server, and creates the message stream once there is a quorum.
+"""Polls the cluster through this node's nats-server, and creates the message stream once there is a quorum.
 
-Losing the quorum is not a failure: the server keeps running, reports why it is unavailable and recovers by itself. The
+Losing the quorum is not a failure: nats-server keeps running, reports why it is unavailable and recovers by itself. The
 monitor deletes nothing except consumers whose daemon is gone.
 """
 
@@ -27,7 +27,7 @@ from unibus.server.broker.stream.replicas import ReplicationState, replication_s
 from unibus.server.broker.system_connections import SystemConnections
 
 RECORDS_STREAM = "KV_unibus"
-"""Backs the KV bucket of records. The store creates it."""
+"""The stream behind the KV bucket of records, which the KV store creates."""
 _STATUS_INTERVAL = 1.0
 _IDLE_STATUS_INTERVAL = 2.0
 _IDLE_POLL_INTERVAL = 15.0
@@ -42,7 +42,7 @@ class ClusterMonitor:
     Attributes:
         reason: Why the cluster is unavailable; empty if it is available.
         status: The cluster's part of `/healthz`.
-        peers: The ids of the other servers that are up, by name.
+        peers: The `server_id` of each other node that is up, by node name.
     """
 
     def __init__(
@@ -75,18 +75,18 @@ class ClusterMonitor:
 
     @property
     def interval(self) -> float:
-        """Seconds until the server's status should be fetched for the next `poll`."""
+        """Seconds until nats-server's status should be fetched for the next `poll`."""
         return _STATUS_INTERVAL if self._active.is_set() else _IDLE_STATUS_INTERVAL
 
     async def poll(self, nats_status: NatsStatus, on_deleted: Callable[[str], None]) -> None:
-        """Refresh the state, and delete orphaned consumers if the set of servers has changed.
+        """Refresh the state, and delete orphaned consumers if a nats-server has joined, left or restarted.
 
         An idle cluster is asked less often, unless `nats_status` shows a change.
 
         `on_deleted` is called with the name of each deleted consumer.
 
         Raises:
-            BrokerUnavailableError: This node's server does not respond.
+            BrokerUnavailableError: This node's nats-server does not respond.
         """
         routes = nats_status.routes
         if routes is None:
@@ -125,7 +125,7 @@ class ClusterMonitor:
             self._cleanup_task = asyncio.create_task(
                 self._delete_orphans(live_ids, routes.leader, on_deleted), name="orphan cleanup"
             )
-        # Only a server that holds every stream sees each write in its own status.
+        # An idle node notices writes through its own nats-server's status, so it must hold every stream to go idle.
         is_settled = all(state.replicas >= routes.size and not state.behind for state in streams.values())
         self._track_activity(
             (live_ids, streams, self._sizes),
@@ -165,7 +165,7 @@ class ClusterMonitor:
         self._sizes = {
             name: (info.state.last_seq, info.state.bytes)
             for name, (info, _) in streams.items()
-            if name != RECORDS_STREAM  # heartbeats and claims change it every minute
+            if name != RECORDS_STREAM  # the nodes' heartbeats and claims change this stream every minute
         }
         return {name: replication_state(stream.info) for name, stream in streams.items()}
 
@@ -175,7 +175,7 @@ class ClusterMonitor:
         try:
             deleted_names = await delete_orphans(self._conns, live_ids)
             if await fetch_leader(self._conns, self._options.node) != leader:
-                return  # without a leader, a server lists only its own consumers
+                return  # without a leader, a nats-server lists only its own consumers
         except BrokerUnavailableError as error:
             self._log.info("cannot delete orphaned consumers yet", reason=error.message)
             return

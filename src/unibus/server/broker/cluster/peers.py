@@ -1,7 +1,7 @@
 """Confirms with the other daemons that a removal has taken effect before it is acknowledged.
 
-This never fails a removal or delays it beyond the timeouts below: the record is already stored, and an unresponsive
-node applies it when it catches up. Only daemons can use these subjects.
+A missing confirmation never fails a removal or delays it beyond the timeouts below: the record is already stored, and
+an unresponsive node applies the record when it catches up. Only daemons can use the confirmation subjects.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ DELETE_TIMEOUT = 0.5
 NO_RESPONDERS_TIMEOUT = 1.0
 """Seconds to retry a daemon that is not subscribed: it has stopped, or receives records in another way."""
 _LISTING_DELAY = 0.5
-"""Seconds before consumers are listed while peers are still pending. Listing takes four seconds if a server hangs."""
+"""Seconds before consumers are listed while peers are still pending. Listing takes four seconds if a node hangs."""
 _RETRY_INTERVAL = 0.1
 _MAX_CONCURRENT_REQUESTS = 1000
 
@@ -42,8 +42,8 @@ def confirmation_subject(node: str) -> str:
 class PeerConfirmations:
     """Requests and gives confirmations for `node`.
 
-    `live_nodes` returns the nodes that may be authorizing. Only they are asked, but any of `all_nodes` may still have
-    members connected.
+    `live_nodes` returns the nodes that may be authorizing connections, and only these nodes are asked. The rest of
+    `all_nodes` may still have members connected, so they are reported as unconfirmed.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class PeerConfirmations:
     async def wait_confirmed(self, log: str, position: int, revocations: Collection[RevokedAccess]) -> list[str]:
         """Wait until all live peers have applied a record, and return the nodes that did not confirm it.
 
-        A peer that times out is skipped until it responds.
+        A peer that times out is not awaited by later calls, until it responds to a retry in the background.
         """
         conns = self._conns
         peers = set(self._live_nodes()) - {self._node}
@@ -128,7 +128,7 @@ class PeerConfirmations:
             self._log.warning("cannot delete the consumers of unresponsive nodes", reason=error.message)
 
     async def _confirm(self, conns: SystemConnections, node: str, body: bytes, unconfirmed: set[str]) -> None:
-        """Wait until `node` has confirmed, which removes it from `unconfirmed`, or is marked unresponsive."""
+        """Ask `node` to confirm, and remove it from `unconfirmed`. Without a response, mark the node unresponsive."""
         try:
             await _request(conns, node, body)
             unconfirmed.remove(node)
@@ -141,7 +141,7 @@ class PeerConfirmations:
             self._log.warning("cannot request removal confirmation", reason=str(error))
 
     async def _retry_unresponsive(self, conns: SystemConnections, node: str, body: bytes) -> None:
-        """Retry until `node` responds or its heartbeats stop."""
+        """Retry until `node` responds or the node's heartbeats stop."""
         try:
             while node in self._live_nodes():
                 try:

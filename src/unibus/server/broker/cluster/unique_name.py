@@ -1,6 +1,6 @@
 """Stops a node from joining a cluster under another node's name: the two would share one Raft vote.
 
-Servers with the same name refuse to connect to each other, so a node asks its peers for their routes (ROUTEZ).
+Two nats-servers with the same name refuse to connect to each other, so a node asks its peers for their routes (ROUTEZ).
 """
 
 import asyncio
@@ -15,13 +15,13 @@ from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 0.5
 _LIVE_SAMPLES = 4
-"""A route counts as alive once its message counter has shown this many values. That it exists proves nothing: after a
-power failure, peers keep this node's own dead routes for 20 s.
+"""A route counts as alive once its message counter has shown this many values. A route's mere existence proves nothing:
+after a power failure, peers keep this node's own dead routes for 20 s.
 """
 
 
 class Route(BaseModel):
-    """One route connection. A server assigns `rid` in ascending order."""
+    """One route connection. A nats-server assigns `rid` in ascending order."""
 
     rid: int
     remote_id: str
@@ -34,21 +34,21 @@ class _Routez(BaseModel):
 
 
 def select_older_duplicates(routes: Sequence[Route], server_id: str, name: str) -> list[Route]:
-    """Select a peer's routes to other servers called `name` that connected before `server_id` did."""
+    """Select a peer's routes to other nats-servers called `name` that connected before `server_id` did."""
     own_route_ids = [route.rid for route in routes if route.remote_id == server_id]
     return [route for route in routes if route.remote_name == name and all(route.rid < rid for rid in own_route_ids)]
 
 
 async def ensure_unique_name(conns: SystemConnections, server_id: str, name: str) -> None:
-    """Wait until the connected peers confirm that no other server had this name first.
+    """Wait until the connected peers confirm that no other node had this name first.
 
     Args:
-        conns: The daemon's connections to its server.
-        server_id: That server's id (`N…`).
+        conns: The daemon's connections to its nats-server.
+        server_id: That nats-server's id (`N…`).
         name: This node's name.
 
     Raises:
-        StartupError: Another running server has the name.
+        StartupError: Another running node has the name.
     """
     message_counts: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
     while True:

@@ -1,4 +1,4 @@
-"""Derives the cluster's state from the responses of this node's server. Missing data never counts as healthy."""
+"""Derives the cluster's state from the responses of this node's nats-server. Missing data never counts as healthy."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -28,7 +28,7 @@ class _RoutezResponse(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class RoutePeer:
-    """A connected server, with its id (`N…`) in `server` and the measured round-trip time in `rtt`."""
+    """A connected node, with its `server_id` (`N…`) in `server` and the measured round-trip time in `rtt`."""
 
     name: str
     server: str
@@ -36,7 +36,7 @@ class RoutePeer:
 
 
 def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
-    """Return the servers in a ROUTEZ response.
+    """Return the connected nodes in a ROUTEZ response.
 
     Raises:
         BrokerUnavailableError: The response is malformed.
@@ -50,7 +50,7 @@ def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
 
 
 def find_quorum_problem(routes: NatsClusterStatus, peers: Sequence[RoutePeer], configured_size: int) -> str:
-    """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
+    """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this node."""
     size = max(routes.size, configured_size)
     online = len(peers) + 1
     # An isolated leader takes seconds to step down, but its routes close sooner.

@@ -1,7 +1,7 @@
-"""Tracks and disconnects the members connected to one server.
+"""Tracks and disconnects the members connected to one node.
 
-A connection that is revoked during login is closed as soon as it opens. A connection counts as closed only when the
-server reports it.
+A connection that is revoked during login is closed as soon as it opens. A connection counts as closed only when
+nats-server reports it.
 """
 
 import asyncio
@@ -23,14 +23,14 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 class MemberConnections:
-    """The members' connections to one server, and their traffic.
+    """The members' connections to one node, and their traffic.
 
     Args:
         context: The node's clock, log and hooks.
-        conns: The daemon's connections to the server.
-        server_id: The server's id (`N…`).
+        conns: The daemon's connections to nats-server.
+        server_id: nats-server's id (`N…`).
         consumers: Deletes the consumers of removed members.
-        on_revocation_failed: Called when the server does not carry out a disconnect.
+        on_revocation_failed: Called when nats-server does not carry out a disconnect.
     """
 
     def __init__(
@@ -51,7 +51,10 @@ class MemberConnections:
         self.traffic = TrafficLimiter()
 
     async def watch(self, ingest_login: str) -> None:
-        """Subscribe to connect and disconnect events. `ingest_login` is the daemon's own nkey in their account."""
+        """Subscribe to the connect and disconnect events of the members' account.
+
+        `ingest_login` is the nkey of the daemon's own connections in that account, which are not tracked.
+        """
         await self._conns.system.subscribe(
             f"$SYS.ACCOUNT.{MEMBER_ACCOUNT}.*", cb=partial(self._on_connection_event, ingest_login)
         )
@@ -97,7 +100,7 @@ class MemberConnections:
     async def _on_connection_event(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
         if event["server"]["id"] != self._server_id:
-            return  # connection ids are per server
+            return  # connection ids are per nats-server
         cid = int(event["client"]["id"])
         if event["client"].get("user") == ingest_login and self.registry.get(cid) is None:
             return

@@ -10,13 +10,15 @@ from dataclasses import dataclass
 from operator import countOf
 
 MAX_RELAYS_PER_USER = 32
-"""Each can make the daemon buffer a few MiB: an unfinished WebSocket message, and output that is not read.
+"""WebSocket connections that one user may have through the HTTP port.
 
-Stock clients send a whole publish as one message, so the limit on messages cannot be small. A limit on bytes would miss
-the buffers of TLS.
+Each relay can make the daemon buffer a few MiB: an unfinished WebSocket message, and output that is not read.
+
+Stock clients send a whole publish as one message, so the limit on a message's size cannot be small. Counting buffered
+bytes instead of relays would miss the TLS buffers.
 """
 PENDING_TIMEOUT = 10.0
-"""Seconds after which a pending connection can no longer open. The server times it out much earlier."""
+"""Seconds after which a pending connection can no longer open. nats-server times it out much earlier."""
 
 
 @dataclass(slots=True)
@@ -48,7 +50,7 @@ class RegisteredConnection:
 
 
 class ConnectionRegistry:
-    """The members' connections to one server, by connection id (`cid`)."""
+    """The members' connections to one node, by connection id (`cid`)."""
 
     def __init__(self) -> None:
         self._connections: dict[int, RegisteredConnection] = {}
@@ -60,7 +62,7 @@ class ConnectionRegistry:
         self.forwarded: set[int] = set()
         """The connections in `relayed` whose address a trusted proxy has reported."""
         self.relay_users: dict[int, str | None] = {}
-        """The user of each open relay, or None before its login. Its buffers can outlive the NATS connection."""
+        """The user of each open relay, or None before its login. A relay's buffers can outlive the NATS connection."""
 
     def __len__(self) -> int:
         return sum(1 for connection in self._connections.values() if connection.is_open)
@@ -72,8 +74,8 @@ class ConnectionRegistry:
     def register(self, cid: int, user: str, now: float) -> RegisteredConnection:
         """Register a login request at time `now`, in seconds.
 
-        An open connection that is reauthenticated keeps its state, but expires unless it is reported open again: the
-        server does not always report the disconnect if it rejects the login.
+        An open connection that is reauthenticated keeps its state, but expires unless it is reported open again:
+        nats-server does not always report the disconnect if it rejects the login.
         """
         while self._pending and (oldest := next(iter(self._pending.values()))).requested_at < now - PENDING_TIMEOUT:
             self.remove(oldest.cid)
@@ -103,7 +105,7 @@ class ConnectionRegistry:
         return self._counts[user]
 
     def claim_relay(self, cid: int, user: str) -> bool:
-        """Count a connection against its user's relays, if it is one. Return False if the user has too many."""
+        """If a connection is relayed, count it against its user's limit. Return False if the limit is reached."""
         if cid in self.relay_users and self.relay_users[cid] != user:
             if countOf(self.relay_users.values(), user) >= MAX_RELAYS_PER_USER:
                 return False

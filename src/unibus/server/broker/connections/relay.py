@@ -1,7 +1,7 @@
 """Opens NATS connections on behalf of WebSocket clients of the HTTP port.
 
-nats-server sees these as coming from the daemon, usually over loopback. So the client's address is registered under the
-connection id from the server's greeting, before the client can send anything.
+nats-server sees these connections as coming from the daemon, usually over loopback. So the client's address is
+registered under the connection id from nats-server's greeting, before the client can send anything.
 
 The PROXY protocol would let anyone who reaches the NATS port claim any address.
 """
@@ -46,7 +46,7 @@ async def open_relay(
             registry.forwarded.add(cid)
         registry.relay_users[cid] = None
         stack.callback(registry.relay_users.pop, cid, None)
-        # Keep the address for a while: the auth callout for a client that hangs up at once arrives after this exits.
+        # Keep the address for a while: the callout for a client that hangs up at once arrives after the relay closes.
         stack.callback(lambda: asyncio.get_running_loop().call_later(PENDING_TIMEOUT, registry.forget_address, cid))
         greeting = json.dumps({name: value for name, value in info.items() if name not in _HOP_FIELDS})
         yield RelayedConnection(f"INFO {greeting}\r\n".encode(), reader, writer)

@@ -12,7 +12,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus.server.broker.connections.members import MemberConnections
 
 STALE_TIMEOUT = 15.0
-"""Longer than a leader election (4 to 10 s), which should not disconnect anybody."""
+"""Seconds of staleness before members are disconnected. Longer than a leader election, which takes 4 to 10 s."""
 _POLL_INTERVAL = 1.0
 
 

@@ -26,7 +26,10 @@ BAN_SECONDS = 10.0
 """Seconds for which a user who sent too much is banned."""
 POLL_INTERVAL = 1.0
 _PAGE_SIZE = 128
-"""Members choose their connection names, so a page can reach 13 MB. It must fit the connection's buffer."""
+"""Connections per CONNZ page.
+
+Members choose their connection names, so a page can reach 13 MB. A page must fit the system connection's buffer.
+"""
 _MAX_ACTIVITY_LAG = timedelta(seconds=10)
 """How far a connection's `last_activity` may lag behind its counters."""
 MAX_USER_MEMORY = 512 << 20
@@ -36,7 +39,7 @@ BYTES_PER_SUBSCRIPTION = 16 << 10
 BYTES_PER_ROOM = 8 << 10
 """Estimated memory for a connection's permissions in one room."""
 HIGH_MEMORY_BYTES = 2 * MAX_USER_MEMORY
-"""Above this server memory use, cached publish subjects count towards a user's memory."""
+"""When nats-server uses more memory than this, cached publish subjects count towards a user's memory."""
 MAX_CACHED_SUBJECTS = 640
 """Publish subjects that nats-server caches per connection: 512 for routing and 128 for permissions.
 
@@ -81,7 +84,7 @@ class TrafficLimiter:
             self._exempt[user] = TrafficCounters(max(0, -messages), max(0, -size))
 
     def exempt(self, user: str, size: int) -> None:
-        """Exclude a frame of `size` bytes from the count, because the ingest service limits those."""
+        """Exclude a frame of `size` bytes from the count, because the ingest service limits frames itself."""
         exempt = self._exempt.get(user, TrafficCounters())
         self._exempt[user] = TrafficCounters(exempt.messages + 1, exempt.bytes + size)
 
@@ -92,7 +95,7 @@ class TrafficLimiter:
         self._counters.pop(cid, None)
 
     def users_over_limit(self, now: float) -> list[str]:
-        """Return the users who exceed a burst limit, and drop full buckets."""
+        """Return the users who exceed a burst limit, and forget the users whose token buckets are full."""
         offenders = []
         for user, buckets in list(self._buckets.items()):
             tokens = [bucket.available(now) for bucket in buckets]
@@ -122,9 +125,9 @@ async def watch_traffic(
     clock: Callable[[], float],
     memory: Callable[[], int],
 ) -> None:
-    """Poll the server's connections and ban offenders, until cancelled.
+    """Poll nats-server's connections and ban offenders, until cancelled.
 
-    `clock` is monotonic, and `memory` returns the server's memory use in bytes.
+    `clock` is monotonic, and `memory` returns nats-server's memory use in bytes.
     """
     polled_at = datetime.min.replace(tzinfo=UTC) + _MAX_ACTIVITY_LAG
     while True:
@@ -147,7 +150,7 @@ async def watch_traffic(
             }:
                 await ban(user)
         except BrokerUnavailableError:
-            continue  # the supervisor handles an unresponsive server
+            continue  # the supervisor handles an unresponsive nats-server
 
 
 def users_over_memory_limit(
@@ -158,7 +161,7 @@ def users_over_memory_limit(
     Args:
         registry: All connections.
         slow: The connections with many pending bytes.
-        high_memory: The server uses so much memory that cached subjects are assumed to be long.
+        high_memory: nats-server uses so much memory that cached subjects are assumed to be long.
     """
     pending_bytes = {info.cid: info.pending_bytes for info in slow}
     usage: Counter[str] = Counter()
@@ -175,7 +178,7 @@ def users_over_memory_limit(
 async def _poll(
     conns: SystemConnections, server_id: str, since: datetime
 ) -> tuple[list[ConnzEntry], list[ConnzEntry], datetime]:
-    """Return the connections active after `since`, the slow consumers, and the server's time."""
+    """Return the connections active after `since`, the slow consumers, and nats-server's time."""
     active, now = await _fetch_while(conns, server_id, "last", lambda info: info.last_activity >= since)
     slow, _ = await _fetch_while(conns, server_id, "pending", lambda info: info.pending_bytes >= _SLOW_CONSUMER_BYTES)
     return active, slow, now
@@ -184,7 +187,7 @@ async def _poll(
 async def _fetch_while(
     conns: SystemConnections, server_id: str, order: str, predicate: Callable[[ConnzEntry], bool]
 ) -> tuple[list[ConnzEntry], datetime]:
-    """Fetch pages sorted by `order` until `predicate` fails. Also return the server's time at the first page."""
+    """Fetch pages sorted by `order` until `predicate` fails. Also return nats-server's time at the first page."""
     connections: list[ConnzEntry] = []
     started_at: datetime | None = None
     while True:

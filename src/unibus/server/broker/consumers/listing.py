@@ -1,4 +1,4 @@
-"""Lists consumers across the cluster, and deletes those that their own daemon cannot.
+"""Lists consumers across the cluster, and deletes consumers on behalf of daemons that are down or unresponsive.
 
 In a cluster a consumer outlives the daemon that created it, and would keep delivering to a removed member. A live
 daemon's consumer is deleted only if its reader has lost access to the room.
@@ -19,7 +19,7 @@ from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import RevokedAccess
 
 LIST_TIMEOUT = 10.0
-"""Seconds. Must exceed the four seconds that nats-server itself waits for unresponsive servers."""
+"""Seconds to wait for a listing. Must exceed the four seconds that nats-server waits for unresponsive nodes."""
 _MAX_CONCURRENT_DELETES = 64
 _PAGE_OVERLAP = 64
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
@@ -53,7 +53,7 @@ class _NamesPage(BaseModel):
 
 
 def consumer_host(consumer_info: dict[str, object]) -> str:
-    """Return the name of the server whose replica feeds a consumer, or "" on a standalone server."""
+    """Return the name of the node whose replica feeds a consumer, or "" outside a cluster."""
     cluster = consumer_info.get("cluster")
     return str(cluster.get("leader", "")) if isinstance(cluster, dict) else ""
 
@@ -82,7 +82,7 @@ async def list_consumer_names(conns: SystemConnections) -> set[str]:
 
 
 async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer], list[str]]:
-    """Return all consumers, and the names of those whose server did not respond."""
+    """Return all consumers, and the names of the consumers whose node did not respond."""
     consumers: list[ListedConsumer] = []
     unresponsive: set[str] = set()
     offset = 0
@@ -132,15 +132,15 @@ async def list_revoked(conns: SystemConnections, revocations: Collection[Revoked
 
 
 def select_orphans(consumers: Iterable[ListedConsumer], live_server_ids: Collection[str]) -> list[str]:
-    """Return the names of the consumers whose server id is set and not in `live_server_ids`."""
+    """Return the names of the consumers whose `server_id` is set and not in `live_server_ids`."""
     valid_ids = {None, *live_server_ids}
     return [consumer.name for consumer in consumers if consumer.config.metadata.get(SERVER_ID_KEY) not in valid_ids]
 
 
 async def delete_orphans(conns: SystemConnections, live_server_ids: Collection[str]) -> list[str]:
-    """Delete the consumers created through servers other than `live_server_ids`, and return their names.
+    """Delete the consumers created through a nats-server that is not in `live_server_ids`, and return their names.
 
-    Consumers whose server did not respond are deleted too: they deliver nothing, and their readers request new ones.
+    Consumers whose node did not respond are deleted too: they deliver nothing, and their readers request new ones.
 
     Raises:
         BrokerUnavailableError: Some orphans may remain.
@@ -149,6 +149,6 @@ async def delete_orphans(conns: SystemConnections, live_server_ids: Collection[s
     orphan_names = select_orphans(consumers, live_server_ids)
     await delete_consumers(conns, orphan_names)
     for name in unresponsive:
-        with contextlib.suppress(BrokerUnavailableError):  # only the offline server could confirm it
+        with contextlib.suppress(BrokerUnavailableError):  # only the offline node could confirm the deletion
             await conns.js.with_timeout(1.0).delete_consumer(STREAM, name)
     return orphan_names + unresponsive

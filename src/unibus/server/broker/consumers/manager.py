@@ -1,11 +1,11 @@
 """Opens and closes deliveries: a member requests one, the policy authorizes it, and a consumer is created.
 
-Members cannot use the JetStream API, so all reading starts here. A consumer is deleted again if its reader loses access
-while it is being created. Deletion can fail during a leader election or a reload. The consumer would then keep
+Members cannot use the JetStream API, so all reading starts here. A consumer is deleted at once if its reader lost
+access during its creation. Deletion can fail during a leader election or a reload. The consumer would then keep
 delivering, so its reader cannot log in until a retry succeeds.
 
-Each delivery has its own consumer. One per user would have a single position for all rooms, and changing its filters
-is slow: 57 ms for 1,000.
+Each delivery has its own consumer. One consumer per user would have a single position for all rooms, and changing its
+filters is slow: 57 ms for 1,000 filters.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ ReplyCallback = Callable[[bytes], Awaitable[None]]
 MAX_USER_REQUESTS = 64
 """Concurrent requests of one user."""
 MAX_CONCURRENT_REQUESTS = 2 * MAX_USER_REQUESTS
-"""Higher than the limit per user, so that one user cannot block the others."""
+"""Concurrent requests of all users. Higher than the limit per user, so that one user cannot block the others."""
 OPEN_RATE = 20
 """Deliveries that a user may open per second. Limited because creating a consumer delays writes."""
 OPEN_BURST = 2000
@@ -68,7 +68,7 @@ class _PendingDeletion:
     Attributes:
         revoked: The reader has lost access, and deleting the consumer failed.
         leader: The leader that reported "consumer not found".
-        not_found_at: When it first did.
+        not_found_at: When `leader` first reported that, by the event loop's clock.
     """
 
     delivery: registry.Delivery
@@ -78,7 +78,7 @@ class _PendingDeletion:
 
 
 class ConsumerManager:
-    """The deliveries of one server session. `identity` is None outside a cluster."""
+    """The deliveries of one session. `identity` is None outside a cluster."""
 
     def __init__(
         self,
@@ -136,8 +136,8 @@ class ConsumerManager:
     def on_deleted(self, token: str) -> None:
         """Handle JetStream's report that the consumer `token` was deleted.
 
-        If this manager did not delete it, it is deleted again: the event may concern an older consumer of the same
-        name, which would leave the newer one untracked.
+        If the delivery is still registered, it is closed and its consumer is deleted again. The report may concern an
+        older consumer of the same name, and the newer consumer would otherwise keep delivering untracked.
         """
         if (delivery := self._registry.remove(token)) is not None:
             self._deletions.setdefault(token, _PendingDeletion(delivery))
@@ -254,7 +254,7 @@ class ConsumerManager:
             raise NotFoundError
 
     async def _seek(self, request: registry.DeliveryRequest, after: int, numbering: Numbering) -> tuple[int, int]:
-        """Return the frame number to start after, and that of the room's last frame."""
+        """Return the frame number to start after, and the number of the room's last frame."""
         conns = self._conns
         room = request.delivery.room
         last = await seek.find_last(conns, room)
@@ -316,9 +316,9 @@ class ConsumerManager:
     async def _delete_and_confirm(self, deletion: _PendingDeletion) -> None:
         """Delete the consumer, and fail unless it is certainly gone.
 
-        In a cluster, "consumer not found" proves nothing. It also comes from a leaderless server that does not host the
-        consumer, from a new leader that has not caught up, and from a leader that proposed the deletion without a
-        quorum.
+        In a cluster, "consumer not found" proves nothing. That response also comes from a leaderless nats-server that
+        does not host the consumer, from a new leader that has not caught up, and from a leader that proposed the
+        deletion without a quorum.
         """
         identity = self._identity
         token = deletion.delivery.token

@@ -11,11 +11,11 @@ from unibus.model.names import check_delivery_token, check_room_id
 
 MAX_DELIVERIES_PER_USER = 1000
 IDLE_HEARTBEAT_INTERVAL = 2
-"""Seconds between heartbeats on an idle delivery."""
+"""Seconds between a consumer's idle heartbeats, which JetStream sends while it has no frames to deliver."""
 INACTIVE_TIMEOUT = 60
 """Seconds without a subscriber after which JetStream deletes a consumer."""
 SERVER_ID_KEY = "unibus-server-id"
-"""Consumer metadata: the id of the server through which it was created."""
+"""Consumer metadata: the id of the nats-server through which the consumer was created."""
 _MAX_REQUEST_BYTES = 512
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 
@@ -62,10 +62,15 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class DeliveryRequest:
-    """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token.
+    """A reader's request to open a delivery.
 
-    `time` (Unix milliseconds) overrides `after`, `rewind` moves the start back, and `wants_last` asks for the number of
-    the room's last frame. If the frame of `checkpoint` was lost, the start moves back to its time.
+    Attributes:
+        after: The frame number to start after; None for new frames only.
+        replaces: The token of an earlier delivery to close first.
+        time: Start at this time, in Unix milliseconds. Overrides `after`.
+        rewind: How far to move the start back.
+        wants_last: Whether the response should include the number of the room's last frame.
+        checkpoint: A frame that the reader has passed. If that frame was lost, the start moves back to its time.
     """
 
     delivery: Delivery
@@ -105,7 +110,7 @@ def build_consumer_request(delivery: Delivery, after: int, server_id: str | None
     """Build the JetStream request for a consumer of the room's frames after the sequence `after`.
 
     The action "create" never updates an existing consumer, so nobody can take over another user's token. In a cluster,
-    `server_id` identifies the server through which it is created.
+    `server_id` identifies the nats-server through which the consumer is created.
     """
     return {
         "stream_name": subjects.STREAM,

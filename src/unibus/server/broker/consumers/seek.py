@@ -15,7 +15,7 @@ from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_MEASURED_FRAMES = 1_000
-"""Longer ranges are not trimmed, because nats-server reads each frame from disk to report its size."""
+"""A rewind over more frames may exceed its byte limit, because nats-server reads each frame to report its size."""
 MICROSECONDS = 1_000_000
 
 
@@ -26,13 +26,16 @@ async def find_last(conns: SystemConnections, room: str) -> int:
 
 
 async def find_stored_at(conns: SystemConnections, sequence: int) -> int | None:
-    """Ask the stream's leader when a frame was stored, in Unix microseconds. Return None if it does not have it."""
+    """Ask the stream's leader when a frame was stored, in Unix microseconds. Return None for a missing frame."""
     message = await conns.js.get_message(STREAM, sequence=sequence) if sequence else None
     return None if message is None else round(message.timestamp * MICROSECONDS)
 
 
 async def find_rollback(conns: SystemConnections, sequence: int, stored_at: int, last: int) -> int | None:
-    """Return the sequence to resume after if the stream, which ends at `last`, has gone back to before a frame."""
+    """Return the sequence to resume after if the stream was rolled back past a reader's checkpoint, or else None.
+
+    The checkpoint is the frame at `sequence`, stored at `stored_at` (Unix microseconds). The stream ends at `last`.
+    """
     actual = await find_stored_at(conns, sequence)
     if actual == stored_at:
         return None
@@ -44,9 +47,10 @@ async def find_rollback(conns: SystemConnections, sequence: int, stored_at: int,
 
 
 async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, rewind: Rewind) -> int:
-    """Return the sequence before the latest frames up to `end`. `last` is the result of `find_last`.
+    """Go back from the sequence `end` as far as `rewind` asks, and return the sequence to start after.
 
-    The result is below `end`, or 0. The distance is approximate while frames are being stored or a replica lags.
+    `last` is the sequence of the room's last frame. The result is below `end`, or 0. The distance is approximate while
+    frames are being stored or a replica lags.
     """
     end = min(end, last)
     if end == 0:

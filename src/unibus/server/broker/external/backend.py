@@ -1,7 +1,7 @@
 """The backend for an external nats-server, which is used only while its current configuration is verified.
 
-The daemon cannot kill this server when a revocation fails. Instead, each session starts by disconnecting all members,
-so that they are authorized again. Until then, a lease limits the lifetime of each connection.
+The daemon cannot kill this nats-server when a revocation fails. Instead, each session starts by disconnecting all
+members, so that they are authorized again. Until then, a lease limits the lifetime of each connection.
 """
 
 import asyncio
@@ -73,14 +73,14 @@ class ExternalNats:
         self._on_exit = on_exit
 
     def route_hint(self) -> str:
-        """Return no hint, because the server's log is not accessible."""
+        """Return no hint, because nats-server's log is not accessible."""
         return ""
 
     async def config_digest(self) -> None:
         """Return None, because the daemon did not write the configuration."""
 
     async def wait_ready(self) -> NatsAddress:
-        """Check the server's INFO and return its endpoint."""
+        """Check nats-server's INFO and return its endpoint."""
         info = await self._read_info()
         if problem := preflight.find_info_problem(info, secure=self._external.secure):
             raise BrokerUnavailableError(f"the nats-server at {self._external.address} {problem}")
@@ -107,18 +107,18 @@ class ExternalNats:
         )
 
     async def reload_certificates(self) -> None:
-        """Do nothing: the server's operator renews its certificate."""
+        """Do nothing: nats-server's operator renews its certificate."""
 
     def storage_problem(self) -> str:
-        """Report no problem, because the server's disk is not accessible."""
+        """Report no problem, because nats-server's disk is not accessible."""
         return ""
 
     def needs_restart(self) -> bool:
-        """Return False: restarts are up to the server's operator."""
+        """Return False: restarts are up to nats-server's operator."""
         return False
 
     async def drain(self) -> bool:
-        """Return False: the server keeps serving, and no rights change while the daemon is down."""
+        """Return False: nats-server keeps serving, and no rights change while the daemon is down."""
         return False
 
     async def kill(self) -> None:
@@ -131,7 +131,7 @@ class ExternalNats:
         self._watch_task = None
 
     async def _check_logins(self, conns: SystemConnections) -> str:
-        """Check that each of the daemon's logins is in the right account, and return the server's id."""
+        """Check that each of the daemon's logins is in the right account, and return nats-server's id."""
         try:
             ingest = await connect_ingest(self._external.address, self._external.keys, self._log, self._tls)
         except BrokerUnavailableError as error:
@@ -166,10 +166,10 @@ class ExternalNats:
         )
 
     async def _watch_config(self, conns: SystemConnections, server_id: str, revision: str) -> None:
-        """End the session when the configuration changes, so that the next one verifies it."""
+        """End the session when the configuration changes, so that the next session verifies the change."""
         while True:
             await asyncio.sleep(POLL_INTERVAL)
-            with contextlib.suppress(BrokerUnavailableError):  # the session monitor handles an unresponsive server
+            with contextlib.suppress(BrokerUnavailableError):  # the session monitor handles an unresponsive nats-server
                 if await preflight.fetch_config_revision(conns, server_id) != revision:
                     self._on_exit("the nats-server configuration changed and must be verified again")
                     return
@@ -185,7 +185,7 @@ async def disconnect_all(conns: SystemConnections, server_id: str) -> int:
         cids = [connection.cid for connection in connections]
         await conns.kick(server_id, cids)
         closed_cids.update(cids)
-        await asyncio.sleep(_RETRY_INTERVAL)  # the server closes them after responding
+        await asyncio.sleep(_RETRY_INTERVAL)  # nats-server closes the connections after responding
     return len(closed_cids)
 
 

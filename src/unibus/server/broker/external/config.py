@@ -1,4 +1,4 @@
-"""Generates the configuration for an external nats-server. It gets shared, so it must contain no secrets."""
+"""Generates the configuration for an external nats-server. The file is shared, so it must contain no secrets."""
 
 import json
 

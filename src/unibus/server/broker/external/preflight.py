@@ -1,8 +1,8 @@
 """Read-only checks of an external nats-server's configuration.
 
 Each of the daemon's logins must be in its own account, JetStream must be in CORE and not in the members' account, CORE
-must export exactly what an embedded server does, and the limits must allow our frames. A response that cannot be parsed
-fails the check.
+must export exactly what an embedded nats-server does, and the limits must allow our frames. A response that cannot be
+parsed fails the check.
 """
 
 import ssl
@@ -20,7 +20,7 @@ CONFIG_HINT = ": configure it with the output of `unibus nats-config --data-dir 
 
 
 class PreflightError(Exception):
-    """The server is unsuitable. The message continues the sentence "the nats-server at <address> …"."""
+    """nats-server is unsuitable. The message continues the sentence "the nats-server at <address> …"."""
 
 
 class _Export(BaseModel):
@@ -82,7 +82,7 @@ class _UserInfoResponse(BaseModel):
 
 
 def find_info_problem(info: Mapping[str, object], *, secure: bool) -> str | None:
-    """Return the problem that a server's INFO reveals, or None. `secure` is whether the connection uses TLS."""
+    """Return the problem that a nats-server's INFO reveals, or None. `secure` is whether the connection uses TLS."""
     version = str(info["version"])
     numbers = tuple(int(part) for part in version.partition("-")[0].split(".") if part.isdigit())
     if len(numbers) < 3 or numbers < MIN_VERSION:
@@ -111,10 +111,10 @@ def describe_connect_error(error: Exception) -> str:
 
 
 async def check_logins(conns: SystemConnections, ingest: Client) -> str:
-    """Check that all connections reach the same server and the right accounts, and return the server's id.
+    """Check that all connections reach the same nats-server and the right accounts, and return nats-server's id.
 
     Raises:
-        PreflightError: They do not.
+        PreflightError: A login is in the wrong account, or the connections reach different nats-servers.
     """
     server_ids = set()
     for client, account in (
@@ -138,7 +138,7 @@ async def check_logins(conns: SystemConnections, ingest: Client) -> str:
 
 
 async def check_config(conns: SystemConnections, server_id: str, max_payload: int) -> str:
-    """Check the server's configuration and return its revision.
+    """Check nats-server's configuration and return its revision.
 
     Raises:
         PreflightError: The configuration is unsuitable.
@@ -156,12 +156,12 @@ async def check_config(conns: SystemConnections, server_id: str, max_payload: in
 
 
 async def fetch_config_revision(conns: SystemConnections, server_id: str) -> str:
-    """Return a string that changes whenever the server loads a configuration."""
+    """Return a string that changes whenever nats-server loads a configuration."""
     return _config_revision(await _fetch_varz(conns, server_id))
 
 
 def account_problems(core: _Account, members: _Account, auth: _Account) -> Iterable[str]:
-    """Yield the differences between these accounts and those of an embedded server."""
+    """Yield the differences between these accounts and those of an embedded nats-server."""
     if not core.jetstream_enabled:
         yield "has JetStream disabled in the account CORE"
     if members.jetstream_enabled:

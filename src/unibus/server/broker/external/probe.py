@@ -23,7 +23,7 @@ _CONNECT_TIMEOUT = 5
 
 
 class CalloutProbe:
-    """One test of the server whose requests `codec` decodes."""
+    """One test of the nats-server whose requests `codec` decodes."""
 
     def __init__(self, conns: SystemConnections, codec: CalloutCodec) -> None:
         self._conns = conns

@@ -59,7 +59,7 @@ def rate_limited(limit: str) -> Rejection:
 
 
 def unavailable(reason: str) -> Rejection:
-    """Reject a frame because of a temporary problem on the server."""
+    """Reject a frame because of a temporary problem on the node."""
     return Rejection(503, BrokerUnavailableError.code, reason)
 
 
@@ -77,7 +77,10 @@ def is_valid_reply_subject(reply: str, user: str | None) -> bool:
 
 
 def is_valid_subject_token(token: str) -> bool:
-    """Return whether `token` is safe between two dots of a NATS subject. Unless auth is enforced, it is unchecked."""
+    """Return whether `token` is safe between two dots of a NATS subject.
+
+    Unless auth is enforced, nats-server lets clients put any token in a subject.
+    """
     return bool(_SUBJECT_TOKEN.fullmatch(token))
 
 

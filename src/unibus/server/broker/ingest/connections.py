@@ -52,14 +52,14 @@ class IngestConnections:
 
     @property
     def users(self) -> Set[str]:
-        """The users who are subscribed."""
+        """The users whose messages the ingest service has subscribed to."""
         return self._assignments.keys()
 
     async def connect(self) -> Client:
         """Open a connection that lasts until `close`.
 
         Raises:
-            BrokerUnavailableError: The server cannot be reached or rejects the login.
+            BrokerUnavailableError: nats-server cannot be reached or rejects the login.
         """
         client = await connect_ingest(self._address, self._keys, self._log, self._tls)
         self._open.add(client)
@@ -72,7 +72,7 @@ class IngestConnections:
             client.options["tls"] = tls
 
     async def subscribe(self, user: str, handlers: Handlers) -> None:
-        """Subscribe on the connection of `user`, unless that is done already, and wait for the server to confirm it.
+        """Subscribe on the connection of `user`, unless that is done already, and wait for nats-server to confirm it.
 
         Raises:
             BrokerUnavailableError: The connection or a subscription failed.

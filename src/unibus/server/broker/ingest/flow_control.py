@@ -15,7 +15,7 @@ WINDOW_SECONDS = 0.5
 WINDOW_MESSAGES = 1_000
 _OVERLAP_SECONDS = 0.05
 _IDLE_SECONDS = 5.0
-"""An unused subscription is also replaced, because messages that nats-server drops can use up its limit."""
+"""Seconds after which an unused subscription is replaced too: messages that nats-server drops can use up its limit."""
 _SUBJECT = re.compile(rf"(\$JS\.FC\.{STREAM}\.[\w-]{{1,64}}\.[\w-]{{1,64}})(?:\.|\Z)", re.ASCII)
 
 
@@ -24,7 +24,7 @@ async def forward_flow_control(members: Client, core: Client, node: str | None) 
 
     A response does not name its sender, so the ingest service cannot tell whom to disconnect for a flood. Each
     subscription therefore has a message limit, and nats-server discards the excess instead of making the daemon
-    read it. Consumers ignore duplicate responses and ask again for lost ones in their next heartbeat.
+    read it. Consumers ignore duplicate responses and ask again for lost responses in their next idle heartbeat.
     """
     used = asyncio.Event()
 

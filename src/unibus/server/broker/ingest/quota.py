@@ -34,7 +34,7 @@ _MAX_IDLE_DELAY = 60.0
 _MIN_POLL_BYTES = 1 << 20
 _DAY = 86_400
 USAGE_WINDOW = 7 * _DAY
-"""Seconds for which a frame counts, at most."""
+"""Seconds for which a frame counts towards its sender's usage, at most."""
 _STORAGE_OVERHEAD = 128
 """Bytes that nats-server stores with each frame."""
 
@@ -91,7 +91,7 @@ def users_over_quota(
         free: Bytes still available.
         capacity: Bytes available in total.
         previous: The last result. These users need 25% more free space to be released, which prevents flapping.
-        margin: Bytes by which space counts as low earlier.
+        margin: Bytes added to the threshold below which space counts as low.
     """
     threshold = low_space_threshold(capacity)
     return frozenset(
@@ -106,8 +106,8 @@ def users_over_disk_quota(
 ) -> frozenset[str]:
     """Apply `users_over_quota` to the free space of a disk on which messages take `stored` bytes.
 
-    Heavy users must leave the disk's last tenth, or their blobs could fill what their messages have left. Other users
-    may use that tenth.
+    Heavy users are stopped before the disk's last tenth, because they could otherwise fill the remaining space with
+    blobs. Other users may use that tenth.
     """
     free = int(disk.available())
     capacity = max(stored + free, MIN_STORE_BYTES)
@@ -116,7 +116,7 @@ def users_over_disk_quota(
 
 
 class MessageQuota:
-    """Enforces the quota on a server that may store `capacity` bytes.
+    """Enforces the quota on a node that may store `capacity` bytes.
 
     Attributes:
         exceeded: The users over their quota, with the error that the ingest service returns for their frames.
@@ -172,7 +172,7 @@ class MessageQuota:
         max_bytes = info.config.max_bytes or -1
         capacity = max_bytes if max_bytes > 0 else self._capacity
         if capacity <= 0:
-            return  # an external server without a limit
+            return  # an external nats-server without a limit
         stored = info.state.bytes
         disk = self._measure_disk()
 

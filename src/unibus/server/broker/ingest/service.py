@@ -1,7 +1,7 @@
 """Receives the frames and control requests that members publish on this node, and stores the frames in JetStream.
 
 Members' headers and reply subjects never reach the JetStream account. The service keeps no durable state: it replies
-after JetStream has, and a frame that is retried after a crash is deduplicated.
+only after JetStream has acknowledged a frame, and a frame that is retried after a crash is deduplicated.
 """
 
 import asyncio
@@ -45,8 +45,8 @@ class IngestService:
     Args:
         context: The node's settings, access policy and loss detector, which numbers the stored frames.
         connections: The daemon's connections in the members' account.
-        replies: One of them, on which replies are published.
-        core: Its connection in the JetStream account.
+        replies: The connection in the members' account on which replies are published.
+        core: The daemon's connection in the JetStream account.
         members: Disconnects users who flood.
         consumers: Handles control requests.
         quota: Counts stored frames and tracks who may store no more; None if quotas are not enforced.
@@ -151,9 +151,10 @@ class IngestService:
         return admission.is_valid_reply_subject(reply, user if self._enforced else None)
 
     async def _ban_if_flooding(self, user: str, message: Msg) -> None:
-        """Ban a user who floods: rejecting their messages costs CPU time that other users need.
+        """Count a rejected frame or a delivery request, and ban its sender for a flood.
 
-        A busy daemon may never reach the flood rate, so the number of unhandled messages counts as well.
+        Handling a flood costs CPU time that other users need. A busy daemon may read too slowly to see the flood rate,
+        so the number of unhandled messages counts as well.
         """
         if user in self._connections.users and (
             not self._limits.try_acquire_unstored(user, len(message.data), time.monotonic())
@@ -164,7 +165,7 @@ class IngestService:
         await asyncio.sleep(0)  # otherwise nats-py handles this user's whole backlog before any other task runs
 
     async def _ban(self, user: str) -> None:
-        with contextlib.suppress(BrokerUnavailableError):  # the traffic monitor tries again
+        with contextlib.suppress(BrokerUnavailableError):  # `watch_traffic` bans the user again if the flood goes on
             await self._members.ban(user)
 
     def _enqueue(self, frame: PendingFrame) -> Rejection | None:

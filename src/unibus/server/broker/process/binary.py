@@ -15,9 +15,9 @@ from unibus._errors import StartupError, describe_os_error
 MIN_VERSION = (2, 12, 6)
 """The oldest safe version.
 
-In older ones, a member's message headers can affect other members' messages and deliveries (CVE-2026-33249) or spoof
-the sender of an operator request (CVE-2026-33223). Before 2.12.5, an unauthenticated WebSocket client can crash the
-server (CVE-2026-27889).
+In older versions, a member's message headers can affect other members' messages and deliveries (CVE-2026-33249) or
+spoof the sender of an operator request (CVE-2026-33223). Before 2.12.5, an unauthenticated WebSocket client can crash
+nats-server (CVE-2026-27889).
 """
 _COMMAND_TIMEOUT = 5.0
 
@@ -40,7 +40,7 @@ async def check_version(binary: Path) -> str:
     """Return the version of `binary`, such as "2.15.1".
 
     Raises:
-        StartupError: It is too old or not a nats-server.
+        StartupError: The executable is too old or is not a nats-server.
     """
     output = await _run(binary, "--version")
     match = re.search(r"nats-server: v(\d+)\.(\d+)\.(\d+)", output)
@@ -59,7 +59,7 @@ async def check_version(binary: Path) -> str:
 async def config_digest(binary: Path, config: Path, descriptors: Collection[int] = ()) -> str:
     """Return the digest that `binary` computes for a configuration file, or "" if it rejects the file.
 
-    It can be compared with the digest in VARZ. The process inherits `descriptors`, to which the file may refer.
+    The result can be compared with the digest in VARZ. The process inherits `descriptors`, to which the file may refer.
     """
     match = re.search(
         r"\((sha256:[0-9a-f]{64})\)", await _run(binary, "-t", "-c", str(config), descriptors=descriptors)
@@ -88,7 +88,7 @@ async def _run(binary: Path, *arguments: str, descriptors: Collection[int] = ())
     except TimeoutError:
         output = b""
     finally:
-        # This could be any program. Kill its whole process group, or the pipe may never close.
+        # `binary` could be any program. Kill its whole process group, or the pipe may never close.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         while await process.stdout.read(65_536):

@@ -1,4 +1,4 @@
-"""Generates nats-server's configuration, including the part shared with external servers. No I/O.
+"""Generates nats-server's configuration, including the part shared with external nats-servers. No I/O.
 
 Every string is quoted and escaped, so no value can inject syntax. The daemon's logins appear only as public nkeys; the
 only secret is the route password.
@@ -19,7 +19,7 @@ from unibus.server.broker.stream.limits import split_store
 
 MEMBER_ACCOUNT = "BUS"
 OPERATOR_ACCOUNT = "OPS"
-"""Exists only if operators are configured."""
+"""The operators' account, which exists only if operators are configured."""
 OPERATOR_READ_API = ("$JS.API.INFO", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST", "$JS.API.STREAM.INFO.*")
 OPERATOR_WRITE_API = ("$JS.API.STREAM.UPDATE.*", "$JS.API.STREAM.LEADER.STEPDOWN.*")
 """The JetStream API open to operators. These requests go to `auth.operators`, not to JetStream."""
@@ -33,7 +33,7 @@ _NO_PASSWORD = "$2a$04$"  # noqa: S105 - matches no password
 AUTH_TIMEOUT = 2
 """Seconds to authorize a client. With 3 or more, nats-py mistakes a pending connection for an accepted one."""
 MAX_SUBSCRIPTIONS = 5_000
-"""Per connection, which is closed if it exceeds this. Covers 1,000 deliveries plus signals and replies."""
+"""Subscriptions beyond which a connection is closed. Enough for 1,000 deliveries plus signals and replies."""
 MAX_CLOSED_CLIENTS = 1
 """Closed connections that nats-server remembers, with all their subscriptions: up to 80 MB each. By default 10,000."""
 MAX_PENDING = 64 << 20
@@ -52,7 +52,8 @@ Kept low because an unauthenticated client's line takes up to sixteen times its 
 MAX_SUBJECT_TOKENS = 16
 """Tokens per subscribed subject; ours have at most seven.
 
-Each costs nats-server half a kilobyte and a line fits 8,000, so a few megabytes of input could exhaust its memory.
+Each token costs nats-server half a kilobyte and a line fits 8,000 tokens, so without a limit a few megabytes of input
+could exhaust its memory.
 """
 _UNLIMITED_BYTES = 1 << 60
 
@@ -67,12 +68,12 @@ def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequen
     """Return the account and authorization settings.
 
     Members are in the account BUS and JetStream is in CORE. nats-server does not check reply subjects against
-    permissions, so a member in JetStream's account could direct server responses at the JetStream API. BUS sees only
-    what CORE exports. Operators are in OPS for the same reason, and the daemon proxies their JetStream requests.
+    permissions, so a member in JetStream's account could direct nats-server responses at the JetStream API. BUS sees
+    only what CORE exports. Operators are in OPS for the same reason, and the daemon proxies their JetStream requests.
 
     Args:
         keys: The daemon's keys.
-        node: The server's name in a cluster; None for a single node.
+        node: The node's name in a cluster; None for a single node.
         operators: The operators' public nkeys.
     """
     exports: list[dict[str, object]] = [
@@ -82,7 +83,8 @@ def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequen
         exports.append({"service": operators_subject(node), "accounts": [OPERATOR_ACCOUNT]})
     return {
         # Once three quarters of `MAX_PENDING` are waiting for a slow subscriber, its messages are dropped. By default
-        # publishers would stall, or it would be disconnected. This also protects the ingest service from a flood.
+        # publishers would stall, or the subscriber would be disconnected. Dropping also protects the ingest service
+        # from a flood.
         "no_fast_producer_stall": True,
         "system_account": "SYS",
         "accounts": {
@@ -143,9 +145,9 @@ def dump_config(settings: Mapping[str, object]) -> str:
 
 
 def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) -> str:
-    """Return the embedded server's configuration. `max_store` is the node's storage limit in bytes."""
+    """Return the embedded nats-server's configuration. `max_store` is the node's storage limit in bytes."""
     metadata = {}
-    if options.records:  # reaching its own limit would leave the records without a leader
+    if options.records:  # if JetStream reached its own limit, the records would have no leader
         metadata = {"server_metadata": split_store(max_store, options.blob_percent).to_metadata()}
         max_store = _UNLIMITED_BYTES
     listeners: dict[str, object] = {}

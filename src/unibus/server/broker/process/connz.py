@@ -20,7 +20,7 @@ class ConnzEntry(BaseModel):
 
 
 class ConnzPage(BaseModel):
-    """One page out of `total` connections. `now` is the server's time."""
+    """One page out of `total` connections. `now` is nats-server's time."""
 
     now: datetime
     total: int

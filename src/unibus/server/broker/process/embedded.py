@@ -83,7 +83,7 @@ class EmbeddedNats:
             enter(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
 
     def route_hint(self) -> str:
-        """Return a hint from the server's log about rejected routes, for display only."""
+        """Return a hint from nats-server's log about rejected routes, for display only."""
         return self._route_log.hint(asyncio.get_running_loop().time())
 
     async def config_digest(self) -> str | None:
@@ -91,7 +91,7 @@ class EmbeddedNats:
         return await self._digest_task if self._digest_task is not None else None
 
     async def wait_ready(self) -> NatsAddress:
-        """Return the server's endpoint. `start` has already waited for it."""
+        """Return nats-server's endpoint. `start` has already waited for it."""
         options = self._options
         tls = options.tls.context() if options.tls else None
         return NatsAddress(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
@@ -104,7 +104,7 @@ class EmbeddedNats:
         self._write_error = await wait_for_write_error(conns, self._options)
 
     async def reload_certificates(self) -> None:
-        """Reload. nats-server authorizes all connections again, which they do not notice."""
+        """Make nats-server reload its certificates. It reauthenticates all connections, which clients do not notice."""
         if self._process is not None:
             self._process.reload()
             if self._options.tls is not None:
@@ -121,7 +121,7 @@ class EmbeddedNats:
         return bool(self._write_error) and not describe_space_problem(self._options.store_dir)
 
     async def drain(self) -> bool:
-        """Enter lame duck mode, in which the server also hands over leadership and stops storing messages."""
+        """Enter lame duck mode, in which nats-server also hands over leadership and stops storing messages."""
         if self._process is not None:
             self._process.drain()
         return True

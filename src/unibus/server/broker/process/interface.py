@@ -10,7 +10,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 @dataclass(frozen=True, slots=True)
 class NatsAddress:
-    """How the daemon connects to a server. `hint` is appended to the error if the login fails."""
+    """How the daemon connects to a nats-server. `hint` is appended to the error if the login fails."""
 
     address: str
     tls: ssl.SSLContext | None
@@ -39,7 +39,7 @@ class NatsBackend(Protocol):
         """
 
     async def start(self, on_exit: Callable[[str], None]) -> None:
-        """Start a session. `on_exit` is called with the reason if it ends unexpectedly.
+        """Start a session. `on_exit` is called with the reason if the session ends unexpectedly.
 
         Raises:
             BrokerUnavailableError: The start failed and may be retried.
@@ -47,27 +47,27 @@ class NatsBackend(Protocol):
         """
 
     def route_hint(self) -> str:
-        """Return why the other servers reject this one's routes and what to do, or "" if unknown."""
+        """Return why the other nodes reject this node's routes and what to do, or "" if unknown."""
 
     async def config_digest(self) -> str | None:
         """Return the digest of the configuration that the daemon wrote, or None if it wrote none."""
 
     async def wait_ready(self) -> NatsAddress:
-        """Wait until the server listens, and return its endpoint.
+        """Wait until nats-server listens, and return its endpoint.
 
         Raises:
-            BrokerUnavailableError: The server exited, is unreachable or is unsuitable.
+            BrokerUnavailableError: nats-server exited, is unreachable or is unsuitable.
         """
 
     async def attach(self, conns: SystemConnections) -> None:
-        """Ensure that only this daemon admits members, and start monitoring the server.
+        """Ensure that only this daemon admits members, and start monitoring nats-server.
 
         Raises:
-            BrokerUnavailableError: The server is misconfigured or does not respond.
+            BrokerUnavailableError: nats-server is misconfigured or does not respond.
         """
 
     async def reload_certificates(self) -> None:
-        """Reload the certificate files and wait until the server presents the new certificate.
+        """Reload the certificate files and wait until nats-server presents the new certificate.
 
         Raises:
             BrokerUnavailableError: The reload failed.
@@ -77,13 +77,13 @@ class NatsBackend(Protocol):
         """Return why messages cannot be stored now or soon, or "" if they can."""
 
     def needs_restart(self) -> bool:
-        """Return whether the server has stopped storing messages and a restart would fix it."""
+        """Return whether nats-server has stopped storing messages and a restart would fix it."""
 
     async def drain(self) -> bool:
         """Reject new connections and tell clients to reconnect elsewhere. Return False if unsupported."""
 
     async def kill(self) -> None:
-        """Stop the server from serving, if possible, after a failed revocation."""
+        """Stop nats-server from serving, if possible, after a failed revocation."""
 
     async def stop(self, grace: float) -> None:
         """End the session within `grace` seconds."""

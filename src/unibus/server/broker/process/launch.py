@@ -25,7 +25,7 @@ def main(arguments: list[str]) -> None:
     # No signal is sent if the parent died before prctl; this process has then been reparented.
     if os.getppid() != int(arguments[0]):
         sys.exit("the daemon exited before nats-server started")
-    os.umask(0o077)  # keep the server's files private
+    os.umask(0o077)  # keep nats-server's files private
     os.execv(arguments[1], arguments[1:])  # noqa: S606 - the launcher's purpose
 
 

@@ -1,7 +1,7 @@
 """Reserves TCP ports for nats-server and asks the kernel when it listens on them.
 
 On Linux, sockets with SO_REUSEADDR can share an address until one of them listens. So the daemon can hold a port while
-nats-server binds it too. This needs neither the server's log, which can be forged, nor its ports file, which cannot be
+nats-server binds it too. This needs neither nats-server's log, which can be forged, nor its ports file, which cannot be
 written on a full disk.
 """
 

@@ -24,7 +24,7 @@ from unibus.server.services.limits.log_throttle import LogThrottle
 
 _LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
-"""The prefix of a line about a client. Captures its address."""
+"""The prefix of a line about a client. Captures the client's address."""
 _POLL_INTERVAL = 0.005
 _PROGRESS_INTERVAL = 30.0
 _MAX_LINE_BYTES = 8192
@@ -73,7 +73,7 @@ class NatsProcess:
                 stderr=asyncio.subprocess.PIPE,
                 env={},
                 pass_fds=descriptors,
-                start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops the server
+                start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops nats-server
             )
         except OSError as error:
             raise BrokerUnavailableError(f"nats-server cannot be started: {describe_os_error(error)}") from error
@@ -85,20 +85,20 @@ class NatsProcess:
         return self._process.pid
 
     def reload(self) -> None:
-        """Signal the server to reload its configuration and certificates, without waiting for it."""
+        """Signal nats-server to reload its configuration and certificates, without waiting for it."""
         if not self.exited.done():
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGHUP)
 
     async def wait_listening(self, host: str, port: int) -> None:
-        """Wait until the server accepts clients, which it does only after recovering its store.
+        """Wait until nats-server accepts clients, which it does only after recovering its store.
 
         Args:
             host: The host of its client listener.
             port: That listener's port, from `reserve_port`.
 
         Raises:
-            BrokerUnavailableError: The server exited first, or exceeded `RECOVERY_TIMEOUT`.
+            BrokerUnavailableError: nats-server exited first, or exceeded `RECOVERY_TIMEOUT`.
         """
         loop = asyncio.get_running_loop()
         started_at = loop.time()
@@ -125,7 +125,7 @@ class NatsProcess:
             self._send_signal(signal.SIGUSR2)
 
     async def stop(self, grace: float) -> None:
-        """Stop the server gracefully, and kill it after `grace` seconds."""
+        """Stop nats-server gracefully, and kill it after `grace` seconds."""
         try:
             if not self.exited.done():
                 self._send_signal(signal.SIGINT if self._draining else signal.SIGTERM)  # lame duck mode ignores SIGTERM
@@ -134,18 +134,18 @@ class NatsProcess:
             await self.kill()
 
     async def kill(self) -> None:
-        """Kill the server and wait for it to exit."""
+        """Kill nats-server and wait for it to exit."""
         if not self.exited.done():
             self._send_signal(signal.SIGKILL)
         await asyncio.wait([self.exited])
 
     def _send_signal(self, signum: signal.Signals) -> None:
-        """Send a signal to the server and everything it started: `binary` may be a wrapper script."""
+        """Send a signal to nats-server and everything it started: `binary` may be a wrapper script."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.pid, signum)
 
     async def _relay_log(self) -> str:
-        """Relay the server's log until it exits, and return the exit reason."""
+        """Relay nats-server's log until it exits, and return the exit reason."""
         assert self._process.stderr is not None  # noqa: S101 - narrows the type
         rest = b""
         while chunk := await self._process.stderr.read(_MAX_LINE_BYTES):

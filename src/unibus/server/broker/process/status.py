@@ -1,4 +1,4 @@
-"""Reads the server's effective settings from VARZ, never from the configuration that it was given."""
+"""Reads nats-server's effective settings from VARZ, never from the configuration that it was given."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -55,13 +55,13 @@ class _Varz(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class NatsClusterStatus:
-    """The server's view of its cluster.
+    """nats-server's view of its cluster.
 
     Attributes:
         cluster: The cluster's name.
         tls: Whether routes require mutual TLS.
         tls_not_after: The route certificate's expiry in Unix seconds, if known.
-        size: The number of servers in JetStream's meta group.
+        size: The number of nodes in JetStream's meta group.
         leader: The meta leader, if there is one.
     """
 
@@ -74,7 +74,7 @@ class NatsClusterStatus:
 
 @dataclass(frozen=True, slots=True)
 class NatsStatus:
-    """The effective settings and resource use of a running server.
+    """The effective settings and resource use of a running nats-server.
 
     Attributes:
         server_id: Its id (`N…`), which changes at each restart.
@@ -83,7 +83,7 @@ class NatsStatus:
         tls: Whether clients must use TLS.
         tls_not_after: The certificate's expiry in Unix seconds, if known.
         digest: The digest of the configuration that it loaded at `loaded_at`.
-        remotes: The number of servers that it has routes to.
+        remotes: The number of other nodes that it has routes to.
         routes: None outside a cluster.
     """
 
@@ -105,7 +105,7 @@ class NatsStatus:
 
 
 async def fetch_status(conns: SystemConnections, node: str, server_id: str = "PING") -> NatsStatus:
-    """Fetch the status of the server called `node`. Without its id, the request is sent to all servers."""
+    """Fetch the status of the nats-server of `node`. Without `server_id`, the request is broadcast to the cluster."""
     varz = await conns.query(_Varz, f"{server_id}.VARZ", {"server_name": node, "exact_match": True})
     settings = varz.jetstream.config
     return NatsStatus(
@@ -128,7 +128,7 @@ async def fetch_status(conns: SystemConnections, node: str, server_id: str = "PI
 
 
 async def fetch_leader(conns: SystemConnections, node: str) -> str:
-    """Return the cluster's meta leader, as the server called `node` sees it.
+    """Return the cluster's meta leader, as the nats-server of `node` sees it.
 
     Raises:
         BrokerUnavailableError: There is no leader, or the request failed.

@@ -1,4 +1,4 @@
-"""A temporary nats-server that restores a backup's messages or reads those of a stopped daemon.
+"""A temporary nats-server that restores a backup's messages or reads a stopped node's messages.
 
 It listens on loopback, with keys that only this process has.
 """
@@ -31,11 +31,11 @@ from unibus.server.services.interfaces import StreamState
 NULL_LOGGER = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 START_TIMEOUT = 30.0
 STOP_TIMEOUT = 60.0
-"""Long enough to flush imported messages to disk."""
+"""Seconds that nats-server has to stop: long enough to flush imported messages to disk."""
 
 
 class TemporaryNats:
-    """A running temporary server. It is also a `StorageNats`."""
+    """A running temporary nats-server. It is also a `StorageNats`."""
 
     durable = False
     records_damaged = False  # nothing scrubs it
@@ -67,11 +67,11 @@ class TemporaryNats:
 
 @asynccontextmanager
 async def temporary_nats(options: BrokerOptions, run_dir: Path) -> AsyncIterator[TemporaryNats]:
-    """Run a server on `options.store_dir`, without syncing to disk. `run_dir` is created for its configuration.
+    """Run a nats-server on `options.store_dir`, without syncing to disk. `run_dir` is created for its configuration.
 
     Raises:
         StartupError: There is no suitable nats-server executable.
-        BrokerUnavailableError: The server did not start.
+        BrokerUnavailableError: nats-server did not start.
         OSError: The configuration cannot be written.
     """
     executable = binary.find(options.binary)

@@ -27,10 +27,10 @@ class _Healthz(BaseModel):
 
 
 async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions) -> str:
-    """Wait until this node's server has a write error that only a restart clears.
+    """Wait until this node's nats-server has a write error that only a restart clears.
 
     Args:
-        conns: The daemon's connections to the server.
+        conns: The daemon's connections to nats-server.
         options: The node's settings.
 
     Returns:
@@ -49,7 +49,7 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
         if out_of_storage.is_set() or (options.cluster is not None and disk.describe_space_problem(options.store_dir)):
             return _DISK_FULL
-        with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
+        with contextlib.suppress(BrokerUnavailableError):  # an unresponsive nats-server is the supervisor's concern
             health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
             for entry in health.errors:
                 if not entry.consumer and " write error: " in entry.error:  # members choose consumer names

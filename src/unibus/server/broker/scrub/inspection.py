@@ -63,7 +63,7 @@ class _Follower(BaseModel):
 
 
 class RaftGroup(BaseModel):
-    """The servers that hold a stream. `desired` is set while JetStream is changing them."""
+    """The nodes that hold a stream. `desired` is set while JetStream is changing them."""
 
     leader: str = ""
     raft_group: str = ""
@@ -89,12 +89,12 @@ class StreamPlacement(BaseModel):
 
     @property
     def members(self) -> list[str]:
-        """The servers that hold a replica, leader first."""
+        """The nodes that hold a replica, leader first."""
         return [self.cluster.leader, *(follower.name for follower in self.cluster.replicas)]
 
     @property
     def under_replicated(self) -> bool:
-        """Whether fewer servers hold the stream than are configured."""
+        """Whether fewer nodes hold the stream than are configured."""
         return len(self.members) < self.config.num_replicas
 
 
@@ -111,8 +111,9 @@ class Inspection:
     """The result of reading one replica.
 
     Attributes:
-        lost: A lower bound on the messages that it has lost. Zero proves nothing while peers are `unreachable`.
-        unreachable: The servers whose replica it could not be compared with.
+        lost: A lower bound on the messages that the replica has lost. Zero proves nothing while peers are
+            `unreachable`.
+        unreachable: The nodes whose replicas were not available for comparison.
     """
 
     lost: int
@@ -138,7 +139,7 @@ async def describe(conns: SystemConnections, name: str, local_node: str) -> Stre
     response = await conns.js.with_timeout(_INFO_TIMEOUT).request_or_none(f"STREAM.INFO.{name}")
     if response is None:
         return None
-    if "name" not in response.get("cluster", {}):  # a standalone server
+    if "name" not in response.get("cluster", {}):  # a standalone nats-server
         response["cluster"] = {"leader": local_node}
     stream = StreamPlacement.model_validate(response)
     if not stream.cluster.leader:
@@ -208,13 +209,13 @@ class _Replica:
         target = (await other.fetch_raft_node()).committed
         try:
             async with asyncio.timeout(_CATCH_UP_TIMEOUT):
-                while (await self.fetch_raft_node()).applied < target:  # noqa: ASYNC110 - the server has no event for this
+                while (await self.fetch_raft_node()).applied < target:  # noqa: ASYNC110 - there is no event for this
                     await asyncio.sleep(_POLL_INTERVAL)
         except TimeoutError as error:
             raise self._unavailable("is catching up") from error
 
     async def scan(self, end: int) -> tuple[SequenceSet, int]:
-        """Return the readable sequences up to `end`, and how many messages the server counts but cannot read."""
+        """Return the readable sequences up to `end`, and how many messages nats-server counts but cannot read."""
         readable = SequenceSet()
         delivered = 0
         before = await self.fetch_counters()
@@ -233,7 +234,7 @@ class _Replica:
                     delivered += 1
                     if sequence.consumer != delivered:
                         raise self._unavailable("dropped a delivery during the scrub")
-                    # Each server expires messages by its own clock, so replicas may disagree about these.
+                    # Each node expires messages by its own clock, so replicas may disagree about messages with a TTL.
                     if sequence.stream <= end and "Nats-TTL" not in (message.headers or {}):
                         readable.add(sequence.stream)
         deleted_meanwhile = (await self.fetch_counters()).deleted - before.deleted
@@ -248,14 +249,14 @@ class _Replica:
                         return batch
                     if status != _NO_RESPONDERS:
                         raise self._unavailable(f"interrupted the scrub with status {status}")
-                    # A new consumer's subscription reaches the other servers after its creation is confirmed.
+                    # A new consumer's subscription reaches the other nodes after its creation is confirmed.
                     await asyncio.sleep(_POLL_INTERVAL)
         except (OSError, nats.errors.Error) as error:
             raise self._unavailable("stopped responding during the scrub") from error
 
     async def _request_batch(self, consumer: str) -> tuple[list[Msg], str | None]:
         """Return the next messages, and the status that ended the batch unless it is full."""
-        # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
+        # nats.js's fetch reports the end of the stream and a silent nats-server with the same timeout.
         client = self.conns.core
         batch = list[Msg]()
         status: asyncio.Future[str | None] = asyncio.Future()
@@ -279,7 +280,7 @@ class _Replica:
 
     @contextlib.asynccontextmanager
     async def _consumer(self) -> AsyncIterator[str]:
-        """Create a consumer on this server. JetStream picks a replica at random, so retry until it picks this one."""
+        """Create a consumer on this replica. JetStream picks a replica at random, so this may take several attempts."""
         js = self.conns.js
         stream = self.stream.name
         for _ in range(_PLACEMENT_ATTEMPTS):

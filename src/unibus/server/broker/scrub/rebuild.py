@@ -1,6 +1,6 @@
-"""Rebuilds a server's replicas with JetStream's membership changes: the server leaves its streams, then rejoins them.
+"""Rebuilds a node's replicas with JetStream's membership changes: the node leaves its streams, then rejoins them.
 
-JetStream removes a peer from a single stream only if a spare server can take over, so all streams are rebuilt together.
+JetStream removes a peer from a single stream only if a spare node can take over, so all streams are rebuilt together.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from unibus.server.broker.scrub.inspection import StreamPlacement, describe, ins
 from unibus.server.broker.system_connections import SystemConnections
 
 _SETTLE_DELAY = 0.5
-"""Seconds for a leader or membership change to show in STREAM.INFO. JetStream responds before it applies one."""
+"""Seconds for a leader or membership change to show in STREAM.INFO. JetStream responds before applying the change."""
 
 
 async def transfer_leadership(conns: SystemConnections, stream: StreamPlacement, node: str) -> None:
@@ -24,7 +24,7 @@ async def transfer_leadership(conns: SystemConnections, stream: StreamPlacement,
 async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement], node: str) -> None:
     """Discard the replicas on `node`, after confirming that an intact replica elsewhere leads each stream.
 
-    The caller must ensure that no other server is evacuated at the same time.
+    The caller must ensure that no other node is evacuated at the same time.
 
     Raises:
         BrokerUnavailableError: An intact replica could not be confirmed, or JetStream rejected the request.
@@ -50,8 +50,9 @@ async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement],
 async def rejoin(conns: SystemConnections, stream: StreamPlacement, cluster: str) -> None:
     """Bring an under-replicated stream back to its configured number of replicas.
 
-    JetStream adds an evacuated server back only when it chooses the stream's servers again, which it does when the
-    `placement` setting changes. So one is set and removed again, after clearing any that an interrupted attempt left.
+    JetStream adds an evacuated node back only when it chooses the stream's nodes again, which it does when the
+    `placement` setting changes. So a placement is set and removed again, after clearing any placement that an
+    interrupted attempt left.
     """
     for placement in (None, {"cluster": cluster}, None):
         config = await conns.js.stream_config(stream.name)
@@ -60,7 +61,7 @@ async def rejoin(conns: SystemConnections, stream: StreamPlacement, cluster: str
 
 
 async def _find_intact(conns: SystemConnections, stream: StreamPlacement, excluded: str) -> str:
-    """Find a replica that delivers every message that any other does, including the one about to be discarded."""
+    """Return a node other than `excluded` whose replica has every message that any replica has, even on `excluded`."""
     reasons = []
     for candidate in (member for member in stream.members if member != excluded):
         try:

@@ -4,8 +4,9 @@ Each daemon is the authority on its own replicas and reports their status to the
 persisted: after a restart a replica is unverified until it has been read again.
 
 A replica becomes intact only by comparison with every other replica. So that the bus works while a node is down, an
-unverified messages replica is read if it matches the remaining ones and there is evidence that they are not all damaged
-alike: one of them is readable already, or it has not shrunk since its node's last checkpoint.
+unverified messages replica is read if it matches the reachable replicas and there is evidence that they are not all
+damaged alike. Either a matching replica is readable already, or the unverified replica has not shrunk since its node's
+last checkpoint.
 """
 
 import asyncio
@@ -60,19 +61,20 @@ class _Report(BaseModel):
 
 
 class Scrubber:
-    """Verifies and repairs the replicas on one nats-server, for as long as that server runs.
+    """Verifies and repairs the replicas on one nats-server, for the length of a session.
 
     Args:
-        conns: The daemon's connections to the server.
+        conns: The daemon's connections to nats-server.
         options: The node's settings.
-        node: The server's name.
-        peers: Returns the names of the other servers that are up.
+        node: This node's `server_name`.
+        peers: Returns the names of the other nodes that are up.
         loss_detector: Remembers across restarts whether the messages replica is suspect.
         log: Receives changes of status.
 
     Attributes:
-        records_damaged: Whether two readings found the local records replica damaged, and no later one intact. Never
-            set for an only replica, so that the bus can still be backed up from the daemon's copy.
+        records_damaged: Whether two readings found the local records replica damaged, and no later reading found it
+            intact. Never set if the stream has only one replica, so that the bus can still be backed up from the
+            daemon's copy.
     """
 
     def __init__(
@@ -141,7 +143,7 @@ class Scrubber:
         The default is the leader's replica, which answers all queries, such as where a room's messages end.
 
         Raises:
-            BrokerUnavailableError: The replica is not known to be intact, and another one may be.
+            BrokerUnavailableError: The replica is not known to be intact, and another replica may be intact.
         """
         if self._cluster is None:
             return
@@ -250,7 +252,7 @@ class Scrubber:
                 self._set_state(name, "unverified", error.message)
             return False
         if stream is None and name == STREAM:
-            return False  # it is about to be created or loaded, and must not be read before it is verified
+            return False  # the stream is about to be created or loaded, and must not be read before it is verified
         self._local_report.replicas.pop(name, None)
         if name == RECORDS_STREAM:
             self.records_damaged = False
@@ -344,7 +346,7 @@ class Scrubber:
                 raise BrokerUnavailableError(f"waiting for {node} to rebuild first")
 
     def _alternatives(self, stream: StreamPlacement, node: str) -> list[str]:
-        """List the other servers whose replica of `stream` is not known to be damaged."""
+        """List the other nodes whose replica of `stream` is not known to be damaged."""
         content = CONTENTS[stream.name]
         damaged = {status.node for status in self.replicas if status.damaged and status.content == content}
         return [member for member in stream.members if member != node and member not in damaged]
@@ -364,7 +366,7 @@ class Scrubber:
             log(f"replica {state}", content=status.content, detail=detail or None)
 
     async def _watch_membership(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
-        """Scrub early when this server has gained a replica, or has left a stream and must rejoin it."""
+        """Scrub early when this node has gained a replica, or has left a stream and must rejoin it."""
         while True:
             await asyncio.sleep(_MEMBERSHIP_INTERVAL)
             await wait_active(_IDLE_MEMBERSHIP_DELAY)

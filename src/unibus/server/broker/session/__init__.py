@@ -1,1 +1,1 @@
-"""A server session is one run of nats-server and the services attached to it. It is replaced when it fails."""
+"""A session is one run of nats-server and the services attached to it. The supervisor replaces a failed session."""

@@ -12,18 +12,18 @@ from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0
 UNRESPONSIVE_TIMEOUT = 60.0
-"""Seconds of consecutive poll timeouts after which the server is restarted. Long, because a busy server is slow to
-answer during a login storm. A hung one is detected much sooner, because its connections to the daemon break.
+"""Seconds of consecutive poll timeouts after which nats-server is restarted. Long, because a busy nats-server is slow
+to answer during a login storm. A hung nats-server is detected much sooner, because its connections to the daemon break.
 """
 _RELOAD_POLL_INTERVAL = 0.05
 
 
 @dataclass
 class NatsMonitor:
-    """The latest known state of the server called `name`.
+    """The latest known state of the nats-server called `name`.
 
     Attributes:
-        expected_digest: The digest of the configuration that the daemon wrote; None for an external server.
+        expected_digest: The digest of the configuration that the daemon wrote; None for an external nats-server.
         poll_lock: Hold it to pause polling, during work that polling would mistake for a fault.
     """
 
@@ -37,24 +37,24 @@ class NatsMonitor:
 
     @property
     def config_matches(self) -> bool:
-        """Whether the server runs with the configuration that the daemon wrote."""
+        """Whether nats-server runs with the configuration that the daemon wrote."""
         return self.expected_digest in {None, self.status.digest}
 
     @property
     def unavailable_reason(self) -> str:
-        """Why messages cannot be stored although the server runs; empty if they can."""
+        """Why messages cannot be stored although nats-server runs; empty if they can."""
         return self.cluster.reason if self.cluster is not None else ""
 
     def peers(self) -> tuple[str, ...]:
-        """Return the names of the other servers that are up."""
+        """Return the names of the other nodes that are up."""
         return tuple(self.cluster.peers) if self.cluster is not None else ()
 
     def server_ids(self) -> dict[str, str]:
-        """Return the ids of all servers that are up, by name."""
+        """Return the `server_id` of each node that is up, by node name."""
         return {self.name: self.status.server_id, **(self.cluster.peers if self.cluster is not None else {})}
 
     def memory_bytes(self) -> int:
-        """Return the server's memory use; 0 for an external server, whose memory other applications share."""
+        """Return nats-server's memory use; 0 for an external nats-server, whose memory other applications share."""
         return self.status.memory if self.context.options.external is None else 0
 
     async def refresh(self) -> NatsStatus:
@@ -63,12 +63,15 @@ class NatsMonitor:
         return self.status
 
     async def wait_active(self, timeout: float) -> None:
-        """Wait while this server's cluster is idle, for at most `timeout` seconds. This spares polls over routes."""
+        """Wait while the cluster is idle, for at most `timeout` seconds.
+
+        Periodic tasks call this between polls, so that an idle cluster has little traffic between its nodes.
+        """
         if self.cluster is not None:
             await self.cluster.wait_active(timeout)
 
     async def wait_reloaded(self, before: NatsStatus) -> None:
-        """Wait until the server has reloaded its configuration since `before`."""
+        """Wait until nats-server has reloaded its configuration since `before`."""
         while (await self.refresh()).loaded_at == before.loaded_at:  # noqa: ASYNC110 - there is no reload event
             await asyncio.sleep(_RELOAD_POLL_INTERVAL)
 
@@ -76,7 +79,7 @@ class NatsMonitor:
         """Poll until cancelled.
 
         Raises:
-            BrokerUnavailableError: The server needs a restart.
+            BrokerUnavailableError: nats-server needs a restart.
         """
         failing_since: float | None = None
         while True:

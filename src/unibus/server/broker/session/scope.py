@@ -1,6 +1,6 @@
 """The lifetime of one run of nats-server: its background tasks, its cleanup, and the reason it failed.
 
-A server that does not carry out a revocation must stop serving, because removed members could still be connected.
+A nats-server that does not carry out a revocation must stop serving, because removed members could still be connected.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.system_connections import SystemConnections
 
 START_TIMEOUT = 120.0
-"""Seconds to set up a session, once the server has recovered its store."""
+"""Seconds to set up a session, once nats-server has recovered its store."""
 STOP_TIMEOUT = 5.0
 _EXIT_STATUS_DELAY = 0.2
 
@@ -24,12 +24,12 @@ T = TypeVar("T")
 
 
 class SessionScope:
-    """Owns everything that ends with one run of `backend`.
+    """Owns everything that ends with one run of nats-server.
 
     Attributes:
-        tasks: Run until the scope closes. If one raises, the run fails.
+        tasks: Run until the scope closes. If a task raises, the run fails.
         failed: Resolves to the reason once the run cannot continue. The owner then calls `close`.
-        fatal: Set if a restart would not help.
+        fatal: The error that ended the run, if a restart would not help.
     """
 
     def __init__(self, backend: NatsBackend) -> None:
@@ -40,7 +40,7 @@ class SessionScope:
         self.fatal: StartupError | None = None
 
     async def start_nats(self) -> None:
-        """Start the server, and register it to be stopped by `close`."""
+        """Start nats-server, and register it to be stopped by `close`."""
         self.on_close(self._stop_nats)
         await self._backend.start(self._fail)
 
@@ -49,7 +49,7 @@ class SessionScope:
         self._cleanup.push_async_callback(callback)
 
     async def close(self) -> None:
-        """Cancel the tasks and run the cleanup callbacks. An embedded server has exited when this returns."""
+        """Cancel the tasks and run the cleanup callbacks. An embedded nats-server has exited when this returns."""
         self.on_close(self.tasks.close)
         await self._cleanup.aclose()
 
@@ -81,7 +81,7 @@ class SessionScope:
             await cancel_tasks(task)
 
     async def kill_nats(self, error: BrokerUnavailableError) -> None:
-        """Fail the run and stop a server that did not carry out a revocation."""
+        """Fail the run and stop a nats-server that did not carry out a revocation."""
         self._fail(f"a revocation failed: {error.message}")
         await self._backend.kill()
 
@@ -91,7 +91,7 @@ class SessionScope:
         self._fail(f"nats-server health check failed: {error}")
 
     def _on_connection_lost(self, lost: asyncio.Future[str]) -> None:
-        # A dying server drops its connections first. Its exit status, a moment later, is the better reason.
+        # A dying nats-server drops its connections first. Its exit status, a moment later, is the better reason.
         if not lost.cancelled():
             asyncio.get_running_loop().call_later(_EXIT_STATUS_DELAY, self._fail, lost.result())
 

@@ -1,4 +1,4 @@
-"""Connects to a started nats-server and runs the services that its members need."""
+"""Connects to a started nats-server and runs the services that members need."""
 
 import asyncio
 import contextlib
@@ -41,7 +41,7 @@ _FINAL_CHECKPOINT_TIMEOUT = 1.0
 class NatsSession:
     """The services attached to one run of nats-server. Create it with `open_session`.
 
-    `limits` exists only if records are stored in this server, and `quota` only in enforce mode.
+    `limits` exists only if records are stored in JetStream, and `quota` only in enforce mode.
     """
 
     context: SessionContext
@@ -59,7 +59,10 @@ class NatsSession:
     quota: MessageQuota | None
 
     async def accept_logins(self) -> None:
-        """Start the auth callout. Revocations must be able to reach this session before this is called."""
+        """Start the auth callout.
+
+        Set `NatsSupervisor.session` first, or a revocation could miss a connection that this session admits.
+        """
         context = self.context
         members = self.members
         options = context.options
@@ -100,7 +103,7 @@ class NatsSession:
             await self.members.wait_disconnected(DRAIN_TIMEOUT)
 
     async def renew_certificate(self) -> None:
-        """Make the server reload its certificates, and wait until it has.
+        """Make nats-server reload its certificates, and wait until it has.
 
         Raises:
             BrokerUnavailableError: The reload failed.
@@ -112,16 +115,16 @@ class NatsSession:
             self.endpoint = await backend.wait_ready()
             self.conns.set_tls(self.endpoint.tls)
             self.ingest_connections.set_tls(self.endpoint.tls)
-            if self.monitor.cluster is not None:  # only a peer could confirm a route certificate by handshake
+            if self.monitor.cluster is not None:  # only another node could see the new route certificate
                 await self.scope.guard(self.monitor.wait_reloaded(before))
             await self.monitor.refresh()
 
 
 async def open_session(context: SessionContext, scope: SessionScope) -> NatsSession:
-    """Connect to the server and start every service except logins. `scope` cleans up, also after a failure.
+    """Connect to nats-server and start every service except logins. `scope` cleans up, even after a failure.
 
     Raises:
-        BrokerUnavailableError: The server cannot be reached or is unsuitable.
+        BrokerUnavailableError: nats-server cannot be reached or is unsuitable.
     """
     options = context.options
     log = context.log
@@ -175,7 +178,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
 
 
 async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsAddress) -> NatsMonitor:
-    """Open the system connections, check that the server is suitable, and set up the message stream."""
+    """Open the system connections, check that nats-server is suitable, and set up the message stream."""
     options = context.options
     log = context.log
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
@@ -215,7 +218,7 @@ def _start_limits(context: SessionContext, scope: SessionScope, monitor: NatsMon
 def _start_enforcement(
     context: SessionContext, scope: SessionScope, monitor: NatsMonitor, members: MemberConnections
 ) -> MessageQuota | None:
-    """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
+    """In enforce mode, start watching traffic, staleness and the storage quota, and return the quota."""
     conns = monitor.conns
     server_id = monitor.status.server_id
     log = context.log

@@ -25,18 +25,22 @@ MAX_RESTART_DELAY = 5.0  # seconds
 STABLE_UPTIME = 30.0
 """Seconds of uptime that reset the backoff and the count of failures."""
 MAX_START_FAILURES = 5
-"""Attempts with an unsuitable executable before the daemon exits. An upgrade in progress is finished by then."""
+"""Consecutive failures after which an unsuitable executable makes the daemon exit.
+
+The earlier attempts give an upgrade of the executable time to finish.
+"""
 _SESSION_CLOSE_TIMEOUT = 60.0
 
 
 class NatsSupervisor:
     """Owns nats-server and its current session. Call `start` once, and then `stop` once.
 
-    It is the stores' `StorageNats`, so it is created before them. Only its sessions depend on the stored records.
+    The stores connect through the supervisor, as their `StorageNats`, so it is created before them. The access policy
+    reads the stores, and is therefore passed later, to `start`.
 
     Attributes:
         session: The latest session, which may have failed. None while the next one is being opened.
-        down_reason: Why the server is down; empty while it runs.
+        down_reason: Why nats-server is down; empty while it runs.
         restarts: How many restarts have been attempted.
         failed: Gets an exception when the supervisor gives up. The daemon should then exit.
     """
@@ -69,7 +73,7 @@ class NatsSupervisor:
         """Start nats-server and wait until it accepts logins.
 
         Raises:
-            StartupError: The server cannot start. The message says what to change.
+            StartupError: nats-server cannot start. The message says what to change.
         """
         backend = self.backend
         mode = self.options.mode
@@ -83,7 +87,7 @@ class NatsSupervisor:
         self._task.add_done_callback(self._on_task_done)
 
     async def stop(self) -> None:
-        """Shut down gracefully. An embedded server has exited when this returns."""
+        """Shut down gracefully. An embedded nats-server has exited when this returns."""
         await cancel_tasks(self._task, retry_interval=_SESSION_CLOSE_TIMEOUT)
         if (session := self.session) is not None:
             try:
@@ -102,7 +106,7 @@ class NatsSupervisor:
         """Return the live session, whose cluster may lack a quorum.
 
         Raises:
-            BrokerUnavailableError: The server is down.
+            BrokerUnavailableError: nats-server is down.
         """
         if self.session is None or self.session.scope.failed.done():
             raise BrokerUnavailableError(f"nats-server is unavailable: {self.down_reason or 'it is restarting'}")
@@ -112,7 +116,7 @@ class NatsSupervisor:
         """Return the live session if it can store and delete messages.
 
         Raises:
-            BrokerUnavailableError: The server is down, or the cluster has no quorum.
+            BrokerUnavailableError: nats-server is down, or the cluster has no quorum.
         """
         session = self.running()
         if reason := session.monitor.unavailable_reason:
@@ -144,7 +148,7 @@ class NatsSupervisor:
         scope = SessionScope(self.backend)
         try:
             await scope.start_nats()
-            # Published before the first login, so that no revocation can miss a connection.
+            # Set `self.session` before the first login, so that no revocation can miss a connection.
             self.session = session = await scope.guard(open_session(context, scope))
             await scope.guard(session.accept_logins())
         except BaseException:

@@ -10,9 +10,9 @@ from unibus._util.addresses import host_port
 from unibus.server.broker.settings.tls import BrokerTls
 
 ROUTE_USER = "unibus"
-"""The user name of servers on routes; only the password matters."""
+"""The user name with which nodes log in to each other's routes; only the password matters."""
 REPLICA_COUNTS = (1, 3, 5)
-"""An even count tolerates no more failures than the odd one below it."""
+"""An even count tolerates no more failures than the odd count below it."""
 ROUTE_TIMEOUT = 5
 """Seconds for a route's TLS handshake, and again for its login. A booting machine may be slow."""
 PING_INTERVAL = "5s"
@@ -50,7 +50,7 @@ class BrokerClusterOptions:
     def settings(self) -> dict[str, object]:
         """Return nats-server's `cluster` block.
 
-        It sets `no_advertise`, because clients discover nodes through the control plane.
+        It sets `no_advertise`, because clients discover nodes through the HTTP API.
         """
         login = f"{ROUTE_USER}:{quote(self.secret, safe='')}"
         block: dict[str, object] = {
@@ -70,17 +70,17 @@ class BrokerClusterOptions:
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """A node's name and its server's id (`N…`), which changes at each restart."""
+    """A node's name and its nats-server's id (`N…`), which changes at each restart."""
 
     node: str
     server_id: str
 
 
 def node_local(subject: str, node: str | None) -> str:
-    """Return the subject to which the server of `node` maps what members publish to the ingest service.
+    """Return the subject on which the ingest service of `node` receives what members publish on `subject`.
 
-    Each daemon of a cluster subscribes only to subjects that end in its own name, so these messages never cross a
-    route. A single node (None) needs no mapping.
+    In a cluster, each nats-server appends its node's name with a subject mapping. Each daemon subscribes only to
+    subjects that end in its own name, so these messages never cross a route. A single node (None) needs no mapping.
     """
     return subject if node is None else f"{subject}.{node}"
 
@@ -88,6 +88,6 @@ def node_local(subject: str, node: str | None) -> str:
 def operators_subject(node: str | None) -> str:
     """Return the subject in CORE on which the daemon of `node` receives operators' JetStream requests.
 
-    Each server adds its name, as in `node_local`. `node` is None for a single node.
+    Each nats-server adds its name, as in `node_local`. `node` is None for a single node.
     """
     return f"ops.{node or 'standalone'}.>"

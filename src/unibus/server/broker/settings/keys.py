@@ -1,7 +1,7 @@
 """The keys with which the daemon authenticates to nats-server, which knows only their public halves.
 
-For an embedded server they are generated at each start and exist only in memory. They must never appear in a log or a
-repr.
+For an embedded nats-server they are generated at each start and exist only in memory. They must never appear in a log
+or a repr.
 """
 
 from base64 import b64encode

@@ -42,7 +42,7 @@ class ExternalOptions:
 
     @property
     def address(self) -> str:
-        """The server's URL."""
+        """nats-server's URL."""
         return f"{'tls' if self.secure else 'nats'}://{host_port(self.host, self.port)}"
 
 
@@ -53,7 +53,7 @@ class BrokerOptions:
     Attributes:
         data_dir: An existing directory. Messages go in `nats/` and the generated configuration in `run/`.
         binary: The nats-server executable; None for the one installed with unibus.
-        node: The server's name, unique within a cluster.
+        node: The node's name, unique within a cluster.
         max_payload: The largest message, in bytes.
         tls: None disables TLS.
         cluster: None for a single node.
@@ -95,7 +95,7 @@ class BrokerOptions:
 
     @property
     def descriptors(self) -> tuple[int, ...]:
-        """The file descriptors that our server inherits: in-memory files with its certificates."""
+        """The file descriptors that nats-server inherits: in-memory files with its certificates."""
         routes = self.cluster.tls if self.cluster is not None else None
         return tuple(fd for tls in (self.tls, routes) if tls is not None for fd in tls.descriptors)
 

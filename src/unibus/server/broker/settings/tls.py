@@ -1,7 +1,7 @@
 """TLS settings for nats-server, and certificate pinning for the daemon's connections to it.
 
 The daemon connects to a loopback or bind address that the certificate may not list. So it pins the certificate that it
-gave the server, which is stricter than a host name check. Verification is never disabled.
+gave nats-server, which is stricter than a host name check. Verification is never disabled.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HANDSHAKE_FIRST_TIMEOUT = "500ms"
-"""How long the server waits for a TLS handshake before it sends INFO in plaintext for older clients."""
+"""How long nats-server waits for a TLS handshake before it sends INFO in plaintext for older clients."""
 _POLL_INTERVAL = 0.05
 
 
@@ -23,7 +23,7 @@ class BrokerTls:
         cert_and_key: The certificate chain and its key.
         client_ca: If set, clients need a certificate signed by one of these CAs.
         client_cert: The daemon's own client certificate and key.
-        descriptors: The file descriptors through which the server inherits the files.
+        descriptors: The file descriptors through which nats-server inherits the files.
     """
 
     cert_and_key: Path
@@ -59,7 +59,7 @@ class BrokerTls:
 
 
 async def wait_for_certificate(host: str, port: int, context: ssl.SSLContext) -> None:
-    """Wait until the server presents a certificate that `context` accepts."""
+    """Wait until nats-server presents a certificate that `context` accepts."""
     while True:
         try:
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname="")

@@ -1,8 +1,8 @@
-"""The disk that messages share with records and blobs: their storage limit, and whether it is full.
+"""The disk that messages share with records and blobs: the storage limit, and whether the disk is full.
 
 nats-server's default limit is three quarters of the space free at startup, which after a restart can be less than it
-already stores. Our limit depends only on the disk's size, because it lasts until the next restart. The message quota
-and the reserve follow the free space.
+already stores. Our limit depends only on the disk's size, because the limit cannot change until the next restart. The
+message quota and the reserve follow the free space.
 """
 
 import contextlib

@@ -1,6 +1,7 @@
 """Erases the frame that a `room.delete` record names.
 
-The log's rules cannot see frames, so a valid record may give any frame number. Only the stored frame decides.
+The log's rules cannot see frames, so a valid record may give any frame number. A frame is therefore erased only if its
+room, sender, id, session and counter match the record.
 """
 
 from collections.abc import Callable

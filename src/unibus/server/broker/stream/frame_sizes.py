@@ -22,7 +22,7 @@ from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_SCAN_FRAMES = 5_000
-"""Reading this many takes about a second."""
+"""The default limit of one scan. Reading this many frames takes about a second."""
 MAX_OVERSHOOT = 4
 _SPAN_GROWTH = 16
 _IDLE_TIMEOUT = 10.0  # seconds after which an abandoned consumer expires
@@ -62,7 +62,11 @@ async def count_after(conns: SystemConnections, room: str, after: int) -> int:
 
 
 async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames: int) -> tuple[int, int]:
-    """Find a sequence whose `count` is 1 to `MAX_OVERSHOOT` times `frames`, or else 0. Return it and its count."""
+    """Search back from `end` for a sequence that at least `frames` frames follow. Return the sequence and its count.
+
+    `count` returns the number of frames after a sequence. The search accepts up to `MAX_OVERSHOOT` times `frames`, and
+    ends at sequence 0 if there are too few frames.
+    """
     low = max(0, end - frames)
     high = end
     while (total := await count(low)) < frames and low > 0:
@@ -91,10 +95,10 @@ async def find_first_after(conns: SystemConnections, room: str, after: int) -> F
 
 
 async def find_last_before(conns: SystemConnections, room: str, timestamp: float) -> int:
-    """Return a sequence that separates the frames of `room` stored before a Unix `timestamp`.
+    """Return a sequence that separates the frames of `room` stored before a Unix `timestamp` from later frames.
 
-    The result comes from the timestamp of a stored frame, never from the absence of one. A server that lags, such as a
-    deposed leader, can thus make it too low but never too high.
+    The result comes from the timestamp of a stored frame, never from the absence of one. A nats-server that lags, such
+    as a deposed leader, can thus make the result too low but never too high.
     """
     for _ in range(2):  # a frame may arrive between the two requests
         # Search all rooms, so that a damaged replica cannot skip past a quiet room's frames.
@@ -113,7 +117,7 @@ async def fetch_frames(
 ) -> list[FrameSize]:
     """Fetch the next `count` frames from a pull consumer, or those that arrive within `time_limit` seconds.
 
-    One request asks for all of them, because on a busy server each round trip waits behind the pending writes.
+    One request asks for all of them, because on a busy nats-server each round trip waits behind the pending writes.
     """
     frames: list[FrameSize] = []
     loop = asyncio.get_running_loop()

@@ -6,7 +6,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 class ReplicaState(BaseModel):
-    """The counters of one server's replica of a stream."""
+    """The counters of one node's replica of a stream."""
 
     messages: int
     bytes: int
@@ -28,7 +28,7 @@ class _AccountDetail(BaseModel):
 
 
 class Jsz(BaseModel):
-    """A server's replicas."""
+    """A nats-server's replicas."""
 
     account_details: list[_AccountDetail] = []
 
@@ -39,6 +39,6 @@ class Jsz(BaseModel):
 
 
 async def fetch_jsz(conns: SystemConnections, server_name: str) -> Jsz:
-    """Fetch the report of the server with this name."""
+    """Fetch the report of the nats-server called `server_name`."""
     request = {"server_name": server_name, "exact_match": True, "account": "CORE", "streams": True}
     return await conns.query(Jsz, "PING.JSZ", request)

@@ -1,8 +1,8 @@
 """Limits messages and blobs to fixed shares of the store, so that a revocation can be stored when both are full.
 
-Each server announces its node's limits in its metadata. Those that fit on a majority of replicas apply. nats-server
-enforces the limit for messages, as the stream's `max_bytes`. The daemon enforces the one for blobs, because their
-stream must accept a write before it can be listed, backed up or cleaned.
+Each nats-server announces its node's limits in its metadata. The largest limits that fit on a majority of replicas
+apply. nats-server enforces the limit for messages, as the stream's `max_bytes`. The daemon enforces the limit for
+blobs, because their stream must accept a write before it can be listed, backed up or cleaned.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from unibus.server.broker.stream.rooms_stream import is_unfinished_import
 from unibus.server.broker.system_connections import SystemConnections
 
 BLOBS_STREAM = "OBJ_unibus-blobs"
-"""Backs the object store of blobs. The store creates it for the first blob."""
+"""The stream behind the object store of blobs, which the blob store creates for the first blob."""
 BLOBS_NEARLY_FULL = "blob storage is nearly full"
 MIN_RESERVE_BYTES = 64 << 20
 POLL_INTERVAL = 1.0
@@ -57,13 +57,16 @@ def split_store(capacity: int, blob_percent: int) -> Sizes:
 
 
 def majority_limits(announced: Collection[Sizes], replicas: int) -> Sizes | None:
-    """Return the largest limits that fit on a majority of `replicas`, or None if fewer have announced theirs."""
+    """Return the largest limits that fit on a majority of `replicas`, or None if too few nodes announced limits."""
     largest_first = sorted(announced, key=lambda limits: (limits.total, limits.messages), reverse=True)
     return largest_first[replicas // 2] if len(announced) > replicas // 2 else None
 
 
 def deduct_excess(limits: Sizes, used: Sizes) -> Sizes:
-    """Reduce each limit by what the other kind stores beyond its own, as it may after the limits have changed."""
+    """Reduce the message limit by what blobs store beyond their limit, and vice versa.
+
+    Either stream can exceed its limit after the limits have changed.
+    """
     messages = min(limits.messages, limits.total - used.blobs)
     blobs = min(limits.blobs, limits.total - used.messages)
     return Sizes(max(messages, 1), max(blobs, 0))  # to nats-server, 0 means unlimited
@@ -72,7 +75,7 @@ def deduct_excess(limits: Sizes, used: Sizes) -> Sizes:
 class StreamLimits:
     """Applies the limits and tracks the usage.
 
-    `name` is this node's server, and `server_ids` returns the ids of the servers that are up, by name.
+    `name` is this node's `server_name`, and `server_ids` returns the `server_id` of each node that is up, by name.
 
     Attributes:
         current: The limits in force; None until they are known.
@@ -90,7 +93,7 @@ class StreamLimits:
         self._name = name
         self._server_ids = server_ids
         self._log = log
-        self._announced: dict[str, Sizes] = {}  # by server id, which changes at each restart
+        self._announced: dict[str, Sizes] = {}  # by `server_id`, which changes at each restart
         self.current: Sizes | None = None
         self.used = Sizes(0, 0)
 

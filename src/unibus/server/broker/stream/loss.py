@@ -2,7 +2,8 @@
 
 nats-server treats a damaged store as a shorter one: it skips what it cannot read, reuses the lost sequence numbers and
 reports no problem. A loss never stops the bus. It is reported until an operator restores a backup or removes the file.
-On a single node it also adds a discontinuity to the frame numbering, so that saved positions stay valid.
+Unless the stream is replicated, a loss also adds a discontinuity to the frame numbering, so that saved positions stay
+valid.
 """
 
 import asyncio
@@ -34,9 +35,13 @@ MIN_SAVE_INTERVAL = 0.25
 
 
 class StreamCheckpoint(BaseModel):
-    """The last known state. `messages` is None while some were being deleted on purpose; `lost` describes a loss.
+    """The stream's last known state.
 
-    `suspect` keeps `LossDetector.replica_suspect` across restarts.
+    Attributes:
+        last: The last sequence.
+        messages: The number of frames; None if unknown, such as while frames were being deleted on purpose.
+        lost: A description of a known loss.
+        suspect: Keeps `LossDetector.replica_suspect` across restarts.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
@@ -79,14 +84,15 @@ def describe_unreadable(before: StreamState, current: StreamState, restored: Str
 
 
 class LossDetector:
-    """Maintains the checkpoint of one data directory across server restarts."""
+    """Maintains the checkpoint of one data directory across nats-server restarts."""
 
     def __init__(
         self, data_dir: Path, log: FilteringBoundLogger, *, clustered: bool = False, superseded: bool = False
     ) -> None:
-        # The data directory has messages, but an external server is now used. Its empty stream counts as a restore.
+        # The data directory has messages, but an external nats-server is now used. Its empty stream counts as a
+        # restore.
         self._superseded = superseded
-        self._clustered = clustered  # other nodes purge without notice, so a lower message count proves no loss
+        self._clustered = clustered  # other nodes purge without notice, so fewer messages do not prove a loss
         self._path = data_dir / CHECKPOINT_FILE
         self._log = log
         self._checkpoint = StreamCheckpoint()
@@ -95,9 +101,9 @@ class LossDetector:
         self._uncounted_until = 0.0
         self._outdated = asyncio.Event()
         self._truncated_at: int | None = None
-        """The last surviving sequence, if the running server has lost the end of the stream."""
+        """The last surviving sequence, if the running nats-server has lost the end of the stream."""
         self.replica_suspect = False
-        """Whether this node's replica may have lost frames. The scrubber clears this by comparing it with others."""
+        """Whether this node's replica may have lost frames. The scrubber clears the flag after comparing replicas."""
 
     @property
     def last_sequence(self) -> int:
@@ -126,7 +132,7 @@ class LossDetector:
         """Update the file soon after each acknowledgement, until cancelled.
 
         Raises:
-            BrokerUnavailableError: The stream was truncated. A server restart closes all consumers and runs
+            BrokerUnavailableError: The stream was truncated. A nats-server restart closes all consumers and runs
                 `check_at_start`.
         """
         while self._truncated_at is None:
@@ -145,10 +151,10 @@ class LossDetector:
         return f"{self._checkpoint.lost}: restore a backup, or remove {self._path} to continue without them"
 
     async def check_replica(self, conns: SystemConnections, server_name: str) -> None:
-        """Set `replica_suspect` if the replica on this node's `server_name` has less than the checkpoint recorded.
+        """Set `replica_suspect` if this node's replica, on `server_name`, has less than the checkpoint recorded.
 
-        Call this after each server start, before the cluster can purge. It proves no loss: the replica may have lagged,
-        or been purged, just before it stopped.
+        Call this after each nats-server start, before the cluster can purge. A smaller replica does not prove a loss:
+        the replica may have lagged, or been purged, just before it stopped.
         """
         try:
             checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
@@ -162,7 +168,7 @@ class LossDetector:
             self.replica_suspect = True
 
     async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
-        """Compare the stream with the checkpoint. Call this once after each server start.
+        """Compare the stream with the checkpoint. Call this once after each nats-server start.
 
         A loss makes the frame numbers skip ahead, unless `replicated` is set: another replica may have the frames.
 
@@ -234,7 +240,7 @@ class LossDetector:
 
 
 def read_checkpoint(path: Path) -> StreamCheckpoint:
-    """Read a checkpoint file. A missing one is that of an unused stream."""
+    """Read a checkpoint file. If the file is missing, return the checkpoint of an unused stream."""
     try:
         return StreamCheckpoint.model_validate_json(path.read_bytes())
     except FileNotFoundError:

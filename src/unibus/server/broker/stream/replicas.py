@@ -11,7 +11,7 @@ class ReplicationState:
 
     Attributes:
         replicas: The configured replica count.
-        leader: The leading server, if there is one.
+        leader: The name of the leading node, if there is a leader.
         behind: The followers that are not current; all of them if there is no leader.
         lag: The number of writes that the slowest follower lacks.
     """

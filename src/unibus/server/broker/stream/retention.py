@@ -39,7 +39,10 @@ SEGMENT_BYTES = 16 << 20
 """Bytes at which a segment is full, even if it has fewer than `SEGMENT_FRAMES` frames."""
 PURGE_STEP_FRAMES = 200_000
 PURGE_STEP_BYTES = 128 << 20
-"""Much smaller steps would not be shorter, because nats-server visits all of the room's blocks for each step."""
+"""The estimated bytes that one step of a purge deletes, at most.
+
+Much smaller steps would not be faster, because nats-server visits all of the room's blocks for each step.
+"""
 _SCAN_SECONDS = 1.0
 _PURGE_SECONDS = 1.0
 _PURGE_STEP_TIMEOUT = 60.0
@@ -132,8 +135,8 @@ class RetentionEnforcer:
         """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
 
         Returns:
-            Whether frames remain to be counted or purged. A call does each for about a second, so that other rooms
-            get their turn.
+            Whether frames remain to be counted or purged. A call counts and purges for about a second each, so that
+            other rooms get their turn.
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
             expired = 0 if max_age is None else await find_last_before(self._conns, room, now - max_age)

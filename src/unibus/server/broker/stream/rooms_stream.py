@@ -17,10 +17,10 @@ DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
 _DISCONTINUITIES_KEY = "unibus-discontinuities"
 _IMPORT_PREFIX = "unfinished-import."
-"""With a migration's digest, the stream's only subject until its import is complete, so no frame can be added."""
+"""During an import, the stream's only subject is this prefix plus the source's digest, so no frame can be added."""
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 _MAX_CONSUMERS = 1_000_000
-"""Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""
+"""Must be set: by default nats-server 2.15 allows 1,000 consumers, which one member's deliveries could use up."""
 
 
 def build_config(max_payload: int, replicas: int = 1) -> dict[str, object]:
@@ -82,10 +82,10 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
     """Create the stream, or update its settings. An unfinished import is left as it is.
 
     Args:
-        conns: The daemon's connections to the server.
+        conns: The daemon's connections to nats-server.
         max_payload: The largest frame, in bytes.
-        replicas: Applies only to a new stream, because operators may have raised it since.
-        keep_max_bytes: Preserve `max_bytes`, which `limits` or an external server's operator manages.
+        replicas: The replica count of a new stream. An existing stream keeps its count, which operators can raise.
+        keep_max_bytes: Preserve `max_bytes`, which `limits` or an external nats-server's operator manages.
     """
     config = await conns.js.stream_config(STREAM)
     if config is None:
@@ -122,7 +122,7 @@ def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
 
 
 async def fetch_state(conns: SystemConnections) -> StreamState:
-    """Fetch the stream's state from its leader. A follower's may be older than what readers have seen.
+    """Fetch the stream's state from its leader. A follower's state may be older than what readers have seen.
 
     An unfinished import counts as an unused stream, because it will be replaced.
 

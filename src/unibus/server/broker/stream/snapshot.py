@@ -27,7 +27,7 @@ CHUNK_BYTES = 128 * 1024
 CHUNK_TIMEOUT = 60.0
 """Seconds to wait for a chunk, or for its acknowledgement."""
 RESTORE_TIMEOUT = 3600.0
-"""Seconds that the server has to build the stream from the uploaded snapshot."""
+"""Seconds that nats-server has to build the stream from the uploaded snapshot."""
 SETTLE_TIMEOUT = 5.0
 """Seconds until a new stream in a cluster reports its full contents."""
 _POLL_INTERVAL = 0.1
@@ -79,7 +79,7 @@ async def load(
     stream listens on `subject`.
 
     Raises:
-        BackupInvalidError: The snapshot is unreadable, has more than messages, or does not match `state`.
+        BackupInvalidError: The snapshot is unreadable, contains anything besides messages, or does not match `state`.
         UpgradeRequiredError: A newer nats-server wrote it, in a format that cannot be read here.
         StorageUnavailableError: There is not enough disk space.
         BrokerUnavailableError: The import was interrupted.
@@ -111,14 +111,14 @@ async def load(
     if actual.bytes > state.bytes:
         raise BackupInvalidError("the message snapshot expands to more than its declared size")
     if is_archive:
-        counts = (await conns.js.list_subjects(STREAM, ">")).counts  # it omits some invalid subjects
+        counts = (await conns.js.list_subjects(STREAM, ">")).counts  # the listing omits some invalid subjects
         if sum(counts.values()) != actual.messages or SUBJECT_DELIMITER.search("".join(counts).encode()):
             raise BackupInvalidError("the message snapshot contains an invalid subject")
     return actual
 
 
 def _check(path: Path, state: StreamState, nats_version: str) -> bool:
-    """Run `check_snapshot`, and tell a format that is too new from damage."""
+    """Run `check_snapshot`, and distinguish a newer format from damage. Return whether the snapshot is an archive."""
     try:
         is_archive = check_snapshot(path, state.bytes, shutil.disk_usage(path).free)
     except ValueError as error:
@@ -146,7 +146,7 @@ async def current_state(conns: SystemConnections) -> StreamState | None:
 
 
 async def _wait_for_state(conns: SystemConnections, state: StreamState) -> StreamState | None:
-    """Poll until the stream reports `state` or the timeout expires. In a cluster it needs a leader first."""
+    """Poll until the stream reports `state` or the timeout expires. In a cluster, a stream needs a leader first."""
     actual = await current_state(conns)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(SETTLE_TIMEOUT):

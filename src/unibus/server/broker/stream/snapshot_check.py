@@ -1,8 +1,8 @@
 """Checks that an untrusted JetStream snapshot holds only messages, before nats-server reads it.
 
 nats-server starts the consumers in a snapshot while it restores it. Checking afterwards would be too late: a consumer
-can deliver forged messages to JetStream's API and then delete itself. Stream settings need no check, because those of
-the restore request replace them.
+can deliver forged messages to JetStream's API and then delete itself. Stream settings need no check, because the
+settings in the restore request replace them.
 
 A snapshot is an S2 stream. It contains an archive of messages since nats-server 2.15, and before that a tar of files.
 """
@@ -19,7 +19,7 @@ from unibus._errors import BackupInvalidError
 ARCHIVE_VERSION = (2, 15)
 """The first nats-server that reads archives, and the newest whose snapshots are known here."""
 SUBJECT_DELIMITER = re.compile(rb"[ \t\r\n]")
-"""nats-server restores any subject. With one of these, delivering it would inject protocol commands."""
+"""nats-server restores any subject. Delivering a subject with these characters would inject protocol commands."""
 _MAX_STATE_BYTES = 2**14
 _MAX_CHUNK_BYTES = 4 * 2**20
 _MAX_FILE_BYTES = 256 * 2**20
@@ -33,8 +33,8 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
     """Check a snapshot with blocking I/O, and return whether it is an archive, whose subjects remain to be checked.
 
     Raises:
-        BackupInvalidError: It has more than messages, or expands too far beyond their declared size.
-        ValueError: It is malformed, or has an unknown format.
+        BackupInvalidError: The snapshot contains anything besides messages, or expands far beyond `declared_bytes`.
+        ValueError: The snapshot is malformed, or has an unknown format.
     """
     limit = 2 * declared_bytes + 8 * 2**20  # with headers
     with path.open("rb") as file:
@@ -53,7 +53,7 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
         is_archive = header.startswith(b"NATSARC1")
         if is_archive:
             _check_archive(header + read(_MAX_STATE_BYTES))
-        else:  # its files also hold any amount of deleted messages, which a member must not be able to use against it
+        else:  # a tar also holds deleted messages, with which a member could otherwise make a valid backup fail
             limit = max(limit + 8 * path.stat().st_size, free_bytes // 2)
         while not is_archive and header != bytes(512):
             size = int(header[124:136].rstrip(b"\0"), 8)
@@ -68,10 +68,10 @@ def check_snapshot(path: Path, declared_bytes: int, free_bytes: int) -> bool:
 
 
 def _check_archive(start: bytes) -> None:
-    """Consumers can only follow the first entry, which is the stream's state."""
+    """Reject an archive that has consumers. They would directly follow the first entry, which is the stream's state."""
     file = BytesIO(start[8:])
     name_size, _time, _sequence, *sizes = (_read_varint(file) for _ in range(5))
-    # Text where a tar header has numbers keeps an older server from reading this as a tar.
+    # Text where a tar header has numbers keeps an older nats-server from reading this as a tar.
     if name_size + sum(sizes) > _MAX_STATE_BYTES or not re.fullmatch(rb'[ -~]*"[ -~]*', start[100:148]):
         raise ValueError("invalid stream state")
     file.read(name_size + sum(sizes))
@@ -80,7 +80,10 @@ def _check_archive(start: bytes) -> None:
 
 
 def _check_file(header: bytes, size: int, read: Callable[[int], bytes], names: set[bytes]) -> None:
-    """Read and check the `size` bytes of a tar's file. A few KiB can expand to that, so it is read in pieces."""
+    """Read and check the `size` bytes of a tar's file.
+
+    A few compressed KiB can expand to `_MAX_FILE_BYTES`, so the file is read in pieces.
+    """
     name = header[:100].rstrip(b"\0")
     kind = header[156:157]
     directory = header[345:500].rstrip(b"\0")

@@ -1,7 +1,8 @@
 """Imports the messages of a restored or migrated bus and waits until a majority of replicas has them.
 
 A stream that has ever held a message is never replaced, in case the import has the wrong target. The exception is
-an unfinished import of the same data. Its subject identifies it, and keeps it from receiving any other message.
+an unfinished import of the same data. The stream's subject identifies such an import, and keeps the stream from
+receiving any other message.
 """
 
 import asyncio
@@ -78,5 +79,5 @@ def _sync_stream(store_dir: Path) -> None:
     """Sync this node's copy of the stream, if it has one. JetStream does not sync a restored stream."""
     directory = store_dir / "jetstream" / "CORE" / "streams" / STREAM
     for path in (*directory.rglob("*"), directory, directory.parent):
-        with contextlib.suppress(FileNotFoundError):  # the running server replaces its index files
+        with contextlib.suppress(FileNotFoundError):  # the running nats-server replaces its index files
             sync(path)

@@ -22,7 +22,8 @@ from unibus.server.store.interface import Store
 
 log = structlog.stdlib.get_logger("unibus.maintenance")
 
-INTERVAL, RETRY_INTERVAL = 60.0, 5.0  # seconds
+INTERVAL = 60.0  # seconds between sweeps
+RETRY_INTERVAL = 5.0  # seconds until a failed sweep is retried
 ERASURES_FILE = "erasures"
 """The file's name in the data directory."""
 _PAGE_SIZE = 500

@@ -153,7 +153,8 @@ async def report_usage(
     """Report the `rooms` and `records` gauges every `interval` seconds."""
     while True:
         try:
-            rooms, directory = await store.counts(ROOM_PREFIX), await store.counts(DIRECTORY)
+            rooms = await store.counts(ROOM_PREFIX)
+            directory = await store.counts(DIRECTORY)
             report("rooms", rooms.logs)
             report("records", rooms.entries + directory.entries)
         except StorageUnavailableError as error:

@@ -34,8 +34,10 @@ _MESSAGE_NOT_FOUND = 10037
 _DELETE_FAILED = 10057
 _SERVER_NOT_MEMBER = 10044
 
-_SETTINGS_KEY, _SETTINGS_REVISION = "unibus-settings", 1
-"""Stream metadata that a release raises when it changes a setting which earlier ones would reset. Absent means 1."""
+_SETTINGS_KEY = "unibus-settings"
+"""The key of the settings revision in a stream's metadata. A stream without the key is at revision 1."""
+_SETTINGS_REVISION = 1
+"""A release raises this revision when it changes a stream setting that earlier releases would otherwise reset."""
 _DIRECT_GET_IDLE_TIMEOUT = 2.0
 _PAGE_OVERLAP = 1000
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a subject."""

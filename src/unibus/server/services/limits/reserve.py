@@ -25,15 +25,21 @@ from unibus.model.room import VerifiedRoom
 from unibus.model.sizes import format_size
 from unibus.server.services.limits.repairs import is_repair
 
-ORDINARY, CLEANUP, REPAIR, REVOCATION = 1.0, 0.5, 0.25, -math.inf
-"""The fraction of the reserve that each kind of write must leave free."""
+# The fraction of the reserve that each kind of write must leave free.
+ORDINARY = 1.0
+CLEANUP = 0.5
+REPAIR = 0.25
+REVOCATION = -math.inf
+
 DISK_LOW = (
     "the bus is low on disk space and keeps the remaining space for revocations: "
     "delete blobs, reduce room retention, or ask the operator for a larger disk"
 )
 _WARNING_RATIO = 1.5
 _COPIES = 2  # a write goes to a Raft or write-ahead log first
-_SAMPLE_INTERVAL, _WINDOW = 0.1, 2.0  # seconds; the window exceeds the interval between heartbeats
+_SAMPLE_INTERVAL = 0.1  # minimum seconds between samples of the other nodes' free space
+_WINDOW = 2.0
+"""Seconds for which a write is deducted from the other nodes' free space: longer than their heartbeat interval."""
 
 
 class Space(NamedTuple):
@@ -83,7 +89,9 @@ class SpaceReserve:
         """Return the space on this node's fullest disk, or None if it is unknown."""
         space = min(filter(None, map(measure_space, self._directories)), key=Space.available, default=None)
         if (elapsed := time.monotonic() - self._sampled_at) >= _SAMPLE_INTERVAL:
-            self._sampled_at, self._peers = time.monotonic(), self._get_peers()
+            sampled_at = time.monotonic()
+            self._peers = self._get_peers()
+            self._sampled_at = sampled_at
             self._admitted.extend([0] * int(min(elapsed, _WINDOW) / _SAMPLE_INTERVAL))
         return space
 

@@ -78,8 +78,10 @@ from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
-UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
-"""Records per second, and burst, that a user may append to one log without being an owner."""
+UNPRIVILEGED_RATE = 1
+"""Key rotations, deletions and notes per second that a member who is not an owner may append to one room's log."""
+UNPRIVILEGED_BURST = 10
+"""Records that a member may append at once before `UNPRIVILEGED_RATE` applies."""
 MAX_DELETION_WAIT = 2.0
 """Seconds for which a response waits for frames to be deleted. It must stay below the clients' timeouts."""
 MAX_INVITATIONS = 32

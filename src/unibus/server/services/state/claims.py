@@ -9,8 +9,10 @@ from unibus.server.services.limits.reserve import SpaceReserve
 from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.interface import Store
 
-LOW_SPACE_RATE, LOW_SPACE_BURST = 1, 100
-"""Claims per second, and burst, that one device may store below the reserve of free space. They expire in minutes."""
+LOW_SPACE_RATE = 1
+"""Claims per second that one device may store while free space is below the reserve. Claims expire within minutes."""
+LOW_SPACE_BURST = 100
+"""Claims that a device may store at once before `LOW_SPACE_RATE` applies."""
 _MAX_RATE_LIMIT_KEYS = 10_000
 
 

@@ -69,8 +69,8 @@ class StateCache:
         evidence of that use. 0 if there was no restore.
         """
         self._migration: MigrationEntry | None = None
-        # The migration log's length when it was last loaded, and the newest position that the store has announced.
-        self._migration_log_loaded = self._migration_log_latest = 0
+        self._migration_log_loaded = 0  # the migration log's length when it was last loaded
+        self._migration_log_latest = 0  # the migration log's newest position that the store has reported
         self._rooms: OrderedDict[str, VerifiedRoom] = OrderedDict()
         self._watch_counts: Counter[str] = Counter()
         self._partial_rooms: FIFOCache[str, VerifiedRoom] = FIFOCache(MAX_PARTIAL_ROOMS)

@@ -39,7 +39,9 @@ class BlobLayout:
     def __init__(self, path: Path, damage: DamageTracker | None = None) -> None:
         self._damage = damage or DamageTracker()
         self._root = path
-        self._blobs, self._uploads, self._trash = (path / name for name in ("committed", "uploads", "trash"))
+        self._blobs = path / "committed"
+        self._uploads = path / "uploads"
+        self._trash = path / "trash"
         self._index = path / "index"
         # Index entries are added after their blob and removed before it, so a crash never looks like a loss.
         self._index_lock = threading.Lock()

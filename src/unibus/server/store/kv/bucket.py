@@ -25,7 +25,8 @@ _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothi
 _MAX_FETCH_MESSAGES = 512
 _MAX_FETCH_BYTES = 8 * 1024 * 1024
 _CONFLICT_CODES = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
-_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", 3  # also covers the blob bucket and the message stream
+_FORMAT_KEY = "unibus-format"
+_FORMAT_VERSION = 3  # also covers the blob bucket and the message stream
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 

@@ -140,7 +140,8 @@ def unpack(log: str, position: int, data: bytes) -> tuple[Append, bytes]:
         raise DecodeError("truncated entry or unknown version")
     fields = _fields(data[_TAG_END:])
     try:
-        value, count = next(fields), int.from_bytes(next(fields), "big")
+        value = next(fields)
+        count = int.from_bytes(next(fields), "big")
         attachments = {next(fields).decode(): next(fields) for _ in range(count)}
         index_updates = {name.decode(): _parse_index_value(next(fields)) for name in fields}
     except (StopIteration, UnicodeDecodeError) as error:

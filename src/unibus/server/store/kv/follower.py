@@ -92,7 +92,8 @@ class BucketFollower:
         self._log = log
         self._queue: deque[StreamMessage] = deque()
         self._queued_bytes = 0
-        self._target = self._replay_until = 0
+        self._target = 0
+        self._replay_until = 0
         self._recent: deque[tuple[int, float]] = deque(maxlen=_REMEMBERED_MESSAGES)  # sequences and timestamps
         self._wake = asyncio.Event()
 

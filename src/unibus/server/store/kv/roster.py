@@ -82,7 +82,8 @@ class Roster:
         if message.deleted:
             self._stored.pop(name, None)
         else:
-            self._stored[name], self._seen_at[name] = message, self._now()
+            self._stored[name] = message
+            self._seen_at[name] = self._now()
 
     def refresh(self, key: str, value: bytes, *, direct: bool) -> None:
         """Record a heartbeat that has just been sent or stored under `key`."""

@@ -75,7 +75,8 @@ class KvWriter:
         positions = await self._assign_positions(appends)
         while not await self._commit(appends, positions):
             await self.sync()
-            conflicted, positions = positions, await self._assign_positions(appends)
+            conflicted = positions
+            positions = await self._assign_positions(appends)
             if self._node.now() > deadline:
                 raise StorageUnavailableError(_QUEUE_TIMED_OUT)
             if positions == conflicted:

@@ -229,10 +229,8 @@ class ObjectBlobStore:
         """Atomically turn the upload into a blob."""
         blob_key = blob_object.info.key
         subjects = self._subjects
-        upload_subject, index_subject = (
-            subjects.upload(state.upload.key),
-            subjects.index_entry(blob_key.scope, blob_key.blob),
-        )
+        upload_subject = subjects.upload(state.upload.key)
+        index_subject = subjects.index_entry(blob_key.scope, blob_key.blob)
         meta_subject = subjects.meta(blob_key.scope, blob_key.blob)
         done_state = replace(state, phase=UploadPhase.DONE).encode()
         last = await self._write(

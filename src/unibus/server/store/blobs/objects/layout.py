@@ -305,7 +305,8 @@ async def split_batches(blocks: AsyncIterator[bytes], max_bytes: int) -> AsyncGe
         remainder = block
         while remainder:
             end = BATCH_BYTES - total % BATCH_BYTES
-            piece, remainder = remainder[:end], remainder[end:]
+            piece = remainder[:end]
+            remainder = remainder[end:]
             total += len(piece)
             yield piece
 

@@ -76,6 +76,16 @@ def stored_size(record: Record, sealed: Mapping[str, bytes]) -> int:
     return len(record.raw) + sum(map(len, sealed.values())) + RECORD_OVERHEAD
 
 
+def _daily_cost(
+    record: Record, sealed: Mapping[str, bytes], directory: Directory, room: VerifiedRoom | None, user: str
+) -> dict[str, int]:
+    """Return how much of each of the user's daily limits a record uses."""
+    cost = {_RECORDS: 1, _BYTES: len(record.raw) + sum(map(len, sealed.values()))}
+    if isinstance(record.body, LogNote) or (room is None and not directory.is_admin(user)):
+        cost[_DIRECTORY] = max(len(record.raw), DEFAULT_MAX_BYTES)  # a small record can permit a larger repair
+    return cost
+
+
 @dataclass(slots=True)
 class _Usage:
     """One user's day, counted by flag. `exceeded_at` is the directory's sequence when a limit first applied."""
@@ -123,12 +133,8 @@ class RecordQuota:
             return
         self._check_total(record, directory, room, stored)
         limits = self._limits.daily(self._disk_size())
-        usage = self._usage.get(device.user)
-        if usage is None or now >= usage.ends:
-            usage = self._usage[device.user] = _Usage(now + DAY)
-        cost = {_RECORDS: 1, _BYTES: len(record.raw) + sum(map(len, sealed.values()))}
-        if isinstance(record.body, LogNote) or (room is None and not directory.is_admin(device.user)):
-            cost[_DIRECTORY] = max(len(record.raw), DEFAULT_MAX_BYTES)  # a small record can permit a larger repair
+        usage = self._daily_usage(device.user, now)
+        cost = _daily_cost(record, sealed, directory, room, device.user)
         excess = {flag: amount for flag, amount in cost.items() if usage.total[flag] >= limits[flag]}
         used = usage.allowance_used(device, directory) if excess else Counter()
         is_excessive = usage.total[_BYTES] >= limits[_BYTES] * CEILING and is_self_provoked(record, directory, room)
@@ -141,6 +147,13 @@ class RecordQuota:
         yield
         usage.total.update(cost)
         used.update(excess)
+
+    def _daily_usage(self, user: str, now: float) -> _Usage:
+        """Return the user's usage in their current day, starting a new day if the last has ended."""
+        usage = self._usage.get(user)
+        if usage is None or now >= usage.ends:
+            usage = self._usage[user] = _Usage(now + DAY)
+        return usage
 
     def _check_total(self, record: Record, directory: Directory, room: VerifiedRoom | None, stored: int) -> None:
         limit = self._limits.max_stored(self._disk_size())

@@ -78,8 +78,9 @@ Action = ApplyRetention | EraseFrame | Disconnect | RevokeRoom | Announce
 
 def directory_actions(record: Record, directory: Directory) -> Sequence[Action]:
     """Return the actions for a record that `directory` has just applied."""
-    announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
-    return (*map(Disconnect, _users_losing_access(record, directory, announce.users)), announce)
+    users = frozenset(directory.users).difference(directory.revoked)
+    disconnects = [Disconnect(user) for user in _users_losing_access(record, directory, users)]
+    return (*disconnects, Announce(users, record, {}))
 
 
 def room_actions(
@@ -88,11 +89,13 @@ def room_actions(
     """Return the actions for a record that `room` has just applied."""
     members = frozenset(room.roles).difference(directory.revoked)
     restricted = _users_losing_access(record, directory, members)
+    revocations = [RevokeRoom(user, room.id) for user in sorted(restricted)]
     # Notify removed users too, so that their clients close the room.
     # Invitees get only the records that add or remove them, and no keys.
     added = {entry[0]} if (entry := added_member(record, directory)) else set()
-    announce = Announce(members | restricted | added, record, {user: sealed[user] for user in members & sealed.keys()})
-    return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_storage_actions(record, room))
+    member_keys = {user: sealed[user] for user in members & sealed.keys()}
+    announce = Announce(members | restricted | added, record, member_keys)
+    return (*revocations, announce, *_storage_actions(record, room))
 
 
 def _storage_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:

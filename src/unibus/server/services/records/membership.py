@@ -282,22 +282,23 @@ class MembershipService:
         return appended
 
     async def _append_directory(self, record: Record) -> Appended:
-        cache = self._cache
         stored = await self._stored_bytes(self._signer(record))
-        async with cache.lock(DIRECTORY):
-            if await self._is_duplicate(record, cache.directory.head):
-                actions: Sequence[Action] = ()
-            else:
-                try:
-                    self._check_directory_record(record)
-                    quota = self._quota.spend(record, NO_KEYS, cache.directory, None, time.monotonic(), stored)
-                    with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
-                        await cache.append(record, None, extra_appends=(entry,))
-                except HeadConflictError:  # from the store too, if another node was first
-                    self._priority.on_conflict(cache.directory, record, time.monotonic())
-                    raise
-                actions = directory_actions(record, cache.directory)
+        async with self._cache.lock(DIRECTORY):
+            actions = await self._extend_directory(record, stored)
         return await self._apply_effects(record, actions)
+
+    async def _extend_directory(self, record: Record, stored: int) -> Sequence[Action]:
+        """Append `record` and return the resulting actions, or none if it is a duplicate."""
+        cache = self._cache
+        if await self._is_duplicate(record, cache.directory.head):
+            return ()
+        try:
+            self._check_directory_record(record)
+            await self._store_directory_record(record, stored)
+        except HeadConflictError:  # from the store too, if another node was first
+            self._priority.on_conflict(cache.directory, record, time.monotonic())
+            raise
+        return directory_actions(record, cache.directory)
 
     def _check_directory_record(self, record: Record) -> None:
         directory = self._cache.directory
@@ -312,6 +313,13 @@ class MembershipService:
         self._priority.check(directory, record, time.monotonic())
         if self._require_recovery_code:
             check_revocation_limit(directory, record, self._clock())
+
+    async def _store_directory_record(self, record: Record, stored: int) -> None:
+        """Store a checked record with its audit entry, if disk space and the signer's quota allow it."""
+        cache = self._cache
+        quota = self._quota.spend(record, NO_KEYS, cache.directory, None, time.monotonic(), stored)
+        with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
+            await cache.append(record, None, extra_appends=(entry,))
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Appended:
         cache = self._cache
@@ -336,25 +344,41 @@ class MembershipService:
 
     async def _extend_room(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> Sequence[Action]:
         """Append `record` and return the resulting actions, or none if it is a duplicate."""
-        cache = self._cache
         if await self._is_duplicate(record, state.head):
             return ()
-        await self._limit_invitations(record, state)  # reads first, so that nothing can change after the other checks
+
+        # 1. Do everything that reads the store first, because the room and the directory can change during a read.
+        await self._limit_invitations(record, state)
         await self._limit_rooms(record)
         stored = await self._stored_bytes(self._signer(record))
         usage = await self._usage_entry(record, state, sealed)
+
+        # 2. Check the record and store it, with no other await in between.
+        self._check_room_record(record, state, sealed)
+        await self._store_room_record(record, state, sealed, usage, stored)
+
+        # 3. Derive the broker's actions from the room's new state.
+        return room_actions(record, state, self._cache.directory, sealed)
+
+    def _check_room_record(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> None:
+        directory = self._cache.directory
         self._check_member(record, state)
         self._check_time(record)
         self._check_rules(record, state)
         _refuse_unknown_level(record)
-        check_sealed_keys(state, record, sealed, cache.directory)
-        self._priority.check(cache.directory, record, time.monotonic(), state)
+        check_sealed_keys(state, record, sealed, directory)
+        self._priority.check(directory, record, time.monotonic(), state)
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
+
+    async def _store_room_record(
+        self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes], usage: dict[str, bytes], stored: int
+    ) -> None:
+        """Store a checked record with its keys, index entries and audit entry, if disk space and quota allow it."""
+        cache = self._cache
         index_entries = index_changes(record, state, cache.directory) | usage
         quota = self._quota.spend(record, sealed, cache.directory, state, time.monotonic(), stored)
         with self._hold_space(record, state, sealed), quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
-        return room_actions(record, state, cache.directory, sealed)
 
     async def _load_room_for(self, record: Record, room: str) -> VerifiedRoom:
         bus = self._cache.directory.bus
@@ -456,11 +480,16 @@ class MembershipService:
             await self._start_deletion(actions)
         else:
             await perform(actions, self._effects)
+        unconfirmed = await self._confirm_revocation(record, actions)
+        return Appended(record.head, unconfirmed)
+
+    async def _confirm_revocation(self, record: Record, actions: Sequence[Action]) -> list[str]:
+        """If `record` revokes access, wait for the other nodes to enforce it. Return the nodes that did not confirm."""
         revoked = revoked_access(actions)
         # Wait for duplicates too: the node that took the original may have crashed before its peers enforced it.
         if revoked or (not actions and may_revoke_access(record.raw)):
-            return Appended(record.head, await self._effects.confirm_revocation(record.log, record.sequence, revoked))
-        return Appended(record.head, [])
+            return await self._effects.confirm_revocation(record.log, record.sequence, revoked)
+        return []
 
 
 def _refuse_unknown_level(record: Record) -> None:

@@ -174,6 +174,10 @@ class BucketFollower:
         messages = await self._bucket.fetch_after(start)
         if messages:  # the stream may have been rolled back, and have grown again, while this node was cut off
             await self._verify_checkpoint()
+        return await self._check_gaps(start, messages)
+
+    async def _check_gaps(self, start: int, messages: list[StreamMessage]) -> list[StreamMessage]:
+        """Return `messages`. If the leader has a record in a gap between them, end the list with that record."""
         bounds = pairwise([start, *(message.sequence for message in messages)])
         gaps = [(index, low, high) for index, (low, high) in enumerate(bounds) if high > low + 1]
         for first in range(0, len(gaps), _CONCURRENT_GAP_CHECKS):
@@ -222,10 +226,18 @@ class BucketFollower:
                 batch.append((message, _decode(message)))
             else:
                 self._roster.apply(message)
-        if batch and batch[0][0].sequence <= self._replay_until:
-            lengths = await self._replica.lengths({entry.append.log for _, entry in batch})
-            batch = [(message, entry) for message, entry in batch if entry.position > lengths.get(entry.append.log, 0)]
-        self._advance(messages[-1], await self._commit(batch) if batch else [])
+        batch = await self._skip_replayed(batch)
+        entries = await self._commit(batch) if batch else []
+        self._advance(messages[-1], entries)
+
+    async def _skip_replayed(
+        self, batch: list[tuple[StreamMessage, AppliedEntry]]
+    ) -> list[tuple[StreamMessage, AppliedEntry]]:
+        """During a replay, leave out the entries that the local replica already has."""
+        if not batch or batch[0][0].sequence > self._replay_until:
+            return batch
+        lengths = await self._replica.lengths({entry.append.log for _, entry in batch})
+        return [(message, entry) for message, entry in batch if entry.position > lengths.get(entry.append.log, 0)]
 
     def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:
         self._progress.advance(message.sequence)
@@ -242,16 +254,20 @@ class BucketFollower:
                 for item in batch:  # report each immediately, because the next may fail
                     self._advance(item[0], await self._commit([item]))
                 return []
-            append, position, _ = entries[0]
-            if position > await self._replica.length(append.log):
-                raise StorageUnavailableError(
-                    f"the cluster lacks records of {append.log} before position {position}: restore a backup"
-                ) from None
-            # Nodes never overwrite a key, so someone else must be using the cluster's credentials.
-            self._log.error(
-                "record was overwritten in the cluster; keeping the original",
-                log=append.log,
-                position=position,
-            )
+            await self._report_conflict(entries[0])
             return []
         return entries
+
+    async def _report_conflict(self, entry: AppliedEntry) -> None:
+        """Raise if the entries before `entry` are missing. Otherwise log that `entry` overwrote another entry."""
+        append, position, _ = entry
+        if position > await self._replica.length(append.log):
+            raise StorageUnavailableError(
+                f"the cluster lacks records of {append.log} before position {position}: restore a backup"
+            ) from None
+        # Nodes never overwrite a key, so someone else must be using the cluster's credentials.
+        self._log.error(
+            "record was overwritten in the cluster; keeping the original",
+            log=append.log,
+            position=position,
+        )

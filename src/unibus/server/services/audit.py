@@ -35,8 +35,8 @@ ANONYMOUS = "-"
 """The actor recorded when there is no authenticated user."""
 
 MAX_PENDING_REJECTIONS = 10_000
-LASTING_BURST = 1000
-LASTING_RATE = 1 / 3600  # per second
+LONG_TERM_BURST = 1000
+LONG_TERM_RATE = 1 / 3600  # per second
 """An actor's second limit for rejections. Entries are never deleted, and a forgotten program can retry for years."""
 
 Outcome = Literal["ok", "rejected"]
@@ -67,7 +67,7 @@ class AuditLog:
         self._log = f"audit/{node}"
         self._clock = clock
         self._throttle = LogThrottle()
-        self._lasting_limit = TokenBuckets(LASTING_RATE, LASTING_BURST, MAX_ACTORS)
+        self._long_term_limit = TokenBuckets(LONG_TERM_RATE, LONG_TERM_BURST, MAX_ACTORS)
         self._recorded_errors: WeakSet[UnibusError] = WeakSet()  # a service and the HTTP layer may both report one
         self._write_tasks: set[asyncio.Task[None]] = set()
         self._appended: asyncio.Event | None = None
@@ -120,7 +120,7 @@ class AuditLog:
             throttle_key, self._clock()
         ):
             return
-        if self._lasting_limit.acquire_or_delay(throttle_key or ANONYMOUS, self._clock()):
+        if self._long_term_limit.acquire_or_delay(throttle_key or ANONYMOUS, self._clock()):
             self._throttle.restore_suppressed(throttle_key, 1)
             return
         reason = {"code": error.code, "reason": error.message[:200]}

@@ -105,10 +105,10 @@ class Authorizer:
         state = await self._cache.readable_part(check_room_id(room))
         if not self._cache.directory.is_active(actor):  # may have been revoked while the room was loading
             raise UnknownUserError
-        is_current = actor in state.roles or actor in state.invitations
-        if not is_current or after >= state.head.sequence:
+        is_member_or_invitee = actor in state.roles or actor in state.invitations
+        if not is_member_or_invitee or after >= state.head.sequence:
             check_level(state)
-        head = state.head if is_current else state.head_at(state.departure_sequence(actor))
+        head = state.head if is_member_or_invitee else state.head_at(state.departure_sequence(actor))
         if head is None:
             raise NotFoundError("no such room, or you are not a member")
         return head
@@ -181,16 +181,16 @@ class Authorizer:
     async def may_write(self, user: str, room: str) -> bool:
         await self._cache.refresh()
         state = await self._find_room(room)
-        self._check_connections(user)
+        self._check_revoked_devices_disconnected(user)
         return state is not None and state.may_write(user, self._cache.directory)
 
     async def require_read(self, user: str, room: str) -> int:
         await self._cache.refresh()
         state = await self.require_member(user, room)
-        self._check_connections(user)
+        self._check_revoked_devices_disconnected(user)
         return state.head.sequence
 
-    def _check_connections(self, user: str) -> None:
+    def _check_revoked_devices_disconnected(self, user: str) -> None:
         """Check that none of the user's connections can be a revoked device's: their messages name only the user."""
         self._cache.check_current()
         devices = self._cache.directory.devices.values() if self._pending else ()

@@ -94,7 +94,7 @@ async def enforce_retention(
     """
     failing: set[str] = set()
 
-    async def drop() -> None:
+    async def apply_policies() -> None:
         check_ready()
         deadline = time.monotonic() + interval
         if not await claims.claim_job("messages", interval, clock()):
@@ -109,7 +109,7 @@ async def enforce_retention(
             policies = {room: policy async for room, policy in _policies(store) if room in busy}
             busy = {room for room, policy in policies.items() if await _apply_retention(effects, room, policy, failing)}
 
-    await run_periodically(drop, "retention sweep failed", interval)
+    await run_periodically(apply_policies, "retention sweep failed", interval)
 
 
 async def expire_blobs(store: Store, blobs: BlobService) -> None:

@@ -36,7 +36,7 @@ async def rotate_forever(room: Room) -> None:
 
 
 async def test_total_outlasts_a_restart_and_leaves_rooms_usable(tmp_path: Path) -> None:
-    async with run_node(tmp_path, RecordLimits(total_bytes=1 << 30, stored_bytes=QUOTA)) as endpoint:
+    async with run_node(tmp_path, RecordLimits(daily_bytes=1 << 30, stored_bytes=QUOTA)) as endpoint:
         async with endpoint.connect_as("mallory") as mallory, endpoint.connect_as("bob") as bob:
             await mallory.devices.add("spare", random_identity())
             room = await mallory.create_room("flood")
@@ -69,7 +69,7 @@ async def test_total_outlasts_a_restart_and_leaves_rooms_usable(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    "limits", [RecordLimits(total_bytes=1 << 30, stored_bytes=QUOTA * 3 // 2), RecordLimits(total_bytes=QUOTA)]
+    "limits", [RecordLimits(daily_bytes=1 << 30, stored_bytes=QUOTA * 3 // 2), RecordLimits(daily_bytes=QUOTA)]
 )
 async def test_rotations_for_own_devices_are_bounded(tmp_path: Path, limits: RecordLimits) -> None:
     async with run_node(tmp_path, limits) as endpoint, endpoint.connect_as("mallory") as mallory:
@@ -93,7 +93,7 @@ async def test_rotations_for_own_devices_are_bounded(tmp_path: Path, limits: Rec
 
 async def test_rotation_counts_for_the_member_who_made_it_due(tmp_path: Path) -> None:
     async with (
-        run_node(tmp_path, RecordLimits(total_bytes=1 << 30, stored_bytes=QUOTA)) as endpoint,
+        run_node(tmp_path, RecordLimits(daily_bytes=1 << 30, stored_bytes=QUOTA)) as endpoint,
         endpoint.connect_as("ada") as ada,
         endpoint.connect_as("mallory") as mallory,
     ):

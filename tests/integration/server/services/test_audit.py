@@ -12,7 +12,7 @@ from tests.support.builders import user
 from unibus._errors import SignatureMissingError, StorageUnavailableError
 from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.api.schemas import AuditEntry
-from unibus.server.services.audit import ANONYMOUS, LASTING_BURST, AuditLog
+from unibus.server.services.audit import ANONYMOUS, LONG_TERM_BURST, AuditLog
 from unibus.server.services.limits.log_throttle import (
     ACTOR_BURST,
     ALL_USERS_BURST,
@@ -97,7 +97,7 @@ async def test_endless_rejections_slow_to_one_entry_an_hour(node: ServiceHarness
     log.reject(actor)
     log.reject(user("eve"))
     *entries, other = await log.entries()
-    assert len(entries) == LASTING_BURST + hours
+    assert len(entries) == LONG_TERM_BURST + hours
     assert sum(1 + entry.suppressed for entry in entries) == hours * ACTOR_BURST + 1
     assert other.actor == user("eve")
 

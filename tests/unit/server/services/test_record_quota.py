@@ -126,7 +126,7 @@ def test_admin_onboards_beyond_the_directory_quota() -> None:
     ("limits", "flag"),
     [
         (RecordLimits(records=5), "--record-quota-count"),
-        (RecordLimits(total_bytes=15_000), "--record-quota-size"),  # reached only with the sealed keys
+        (RecordLimits(daily_bytes=15_000), "--record-quota-size"),  # reached only with the sealed keys
     ],
 )
 def test_room_records_are_refused_but_repairs_are_not(limits: RecordLimits, flag: str) -> None:

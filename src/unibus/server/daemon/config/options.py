@@ -159,7 +159,7 @@ def resolve(flags: Flags) -> Options:
         blobs=_blob_limits(flags, store),
         records=RecordLimits(
             records=flags.record_quota_count,
-            total_bytes=_parse_size_flag(daily, "--record-quota-size") if daily else None,
+            daily_bytes=_parse_size_flag(daily, "--record-quota-size") if daily else None,
             directory_bytes=_parse_size_flag(flags.directory_quota_size, "--directory-quota-size"),
             stored_bytes=_parse_size_flag(total, "--record-quota-total") if total else None,
             rooms=flags.rooms_per_user,

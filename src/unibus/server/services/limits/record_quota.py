@@ -36,14 +36,14 @@ class RecordLimits:
 
     Attributes:
         records: Records in a day.
-        total_bytes: Bytes of records and sealed keys in a day. None follows the disk's size.
+        daily_bytes: Bytes of records and sealed keys in a day. None follows the disk's size.
         directory_bytes: Bytes in a day of all notes, and of the directory records of non-admins.
         stored_bytes: Bytes of records and sealed keys in all. None follows the disk's size.
         rooms: How many rooms they can be in.
     """
 
     records: int = 10_000
-    total_bytes: int | None = None
+    daily_bytes: int | None = None
     directory_bytes: int = 256 << 10
     stored_bytes: int | None = None
     rooms: int = 2_000
@@ -56,7 +56,7 @@ class RecordLimits:
 
     def daily(self, disk_size: int) -> dict[str, int]:
         """Return the daily limits by flag. By default, a day's quota and one allowance stay below the total."""
-        size = self.total_bytes
+        size = self.daily_bytes
         if size is None:
             size = min(_MAX_DEFAULT_DAILY_BYTES, self.max_stored(disk_size) // 2)
         return {_RECORDS: self.records, _BYTES: size, _DIRECTORY: self.directory_bytes}
@@ -87,10 +87,10 @@ def _daily_cost(
 
 
 @dataclass(slots=True)
-class _Usage:
+class _DailyUsage:
     """One user's day, counted by flag. `exceeded_at` is the directory's sequence when a limit first applied."""
 
-    ends: float
+    ends_at: float
     total: Counter[str] = field(default_factory=Counter)
     by_device: defaultdict[DeviceId, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     exceeded_at: int | None = None
@@ -108,7 +108,7 @@ class RecordQuota:
     def __init__(self, limits: RecordLimits, disk_size: Callable[[], int]) -> None:
         self._limits = limits
         self._disk_size = disk_size
-        self._usage: dict[str, _Usage] = {}
+        self._usage: dict[str, _DailyUsage] = {}
 
     @contextmanager
     def spend(
@@ -141,18 +141,18 @@ class RecordQuota:
         if is_excessive or not is_repair(record, directory, room):
             for flag in excess:
                 if used[flag] >= limits[flag] * ALLOWANCE:
-                    raise self._error(flag, limits[flag], usage.ends - now)
+                    raise self._error(flag, limits[flag], usage.ends_at - now)
         elif room is not None:
             excess = {}  # a thief chooses how many removals and rotations the owner needs
         yield
         usage.total.update(cost)
         used.update(excess)
 
-    def _daily_usage(self, user: str, now: float) -> _Usage:
+    def _daily_usage(self, user: str, now: float) -> _DailyUsage:
         """Return the user's usage in their current day, starting a new day if the last has ended."""
         usage = self._usage.get(user)
-        if usage is None or now >= usage.ends:
-            usage = self._usage[user] = _Usage(now + DAY)
+        if usage is None or now >= usage.ends_at:
+            usage = self._usage[user] = _DailyUsage(now + DAY)
         return usage
 
     def _check_total(self, record: Record, directory: Directory, room: VerifiedRoom | None, stored: int) -> None:

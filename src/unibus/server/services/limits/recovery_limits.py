@@ -58,14 +58,14 @@ class RemovalPriority:
     """
 
     def __init__(self) -> None:
-        self._until: dict[str, float] = {}  # by the user being recovered
+        self._recovery_deadlines: dict[str, float] = {}  # by the user being recovered
         self._removals: dict[str, _Priority] = {}  # by log
 
     def on_conflict(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
         """Note that `record` did not extend the head."""
         signer = directory.devices.get(record.device)
         if isinstance(record.body, DeviceRevoke) and signer and signer.is_recovery and signer.revoked is None:
-            self._until[signer.user] = now + PRIORITY_SECONDS
+            self._recovery_deadlines[signer.user] = now + PRIORITY_SECONDS
         if isinstance(record.body, Removal) and _may_remove(directory, record.device, room):
             self._removals[record.log] = _Priority(directory.user_of(record.device), now + PRIORITY_SECONDS)
 
@@ -83,9 +83,9 @@ class RemovalPriority:
             raise RateLimitedError(f"{remover} is changing who has access: retry in a few seconds", retry_after=1)
 
     def _check_recoveries(self, directory: Directory, record: Record, now: float) -> None:
-        self._until = {user: until for user, until in self._until.items() if until > now}
+        self._recovery_deadlines = {user: until for user, until in self._recovery_deadlines.items() if until > now}
         signer = directory.devices.get(record.device)  # None for an invitee
-        for user, until in self._until.items():
+        for user, until in self._recovery_deadlines.items():
             if signer and signer.user == user:
                 must_wait = not signer.is_recovery
             else:

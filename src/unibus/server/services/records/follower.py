@@ -152,15 +152,19 @@ class RecordFollower:
         directory = self._cache.directory
         room = name.removeprefix(ROOM_PREFIX)
         if name == DIRECTORY:
-            return () if _is_beyond(directory, position) else directory_actions(read_record(raw), directory)
+            if _is_after_unsupported_upgrade(directory, position):
+                return ()
+            return directory_actions(read_record(raw), directory)
         try:
             state = await self._cache.readable_part(room)
         except (InvalidRecordError, NodeOutdatedError):  # retrying would hold up the revocations in all other logs
             return [RevokeRoom(user, room) for user in directory.users if directory.is_active(user)]
-        return () if _is_beyond(state, position) else room_actions(read_record(raw), state, directory, {})
+        if _is_after_unsupported_upgrade(state, position):
+            return ()
+        return room_actions(read_record(raw), state, directory, {})
 
 
-def _is_beyond(state: Directory | VerifiedRoom, position: int) -> bool:
+def _is_after_unsupported_upgrade(state: Directory | VerifiedRoom, position: int) -> bool:
     return not is_supported(state.level) and position > state.head.sequence
 
 

@@ -282,19 +282,19 @@ class MembershipService:
         return appended
 
     async def _append_directory(self, record: Record) -> Appended:
-        stored = await self._stored_bytes(self._signer(record))
+        stored_bytes = await self._stored_bytes(self._signer(record))
         async with self._cache.lock(DIRECTORY):
-            actions = await self._extend_directory(record, stored)
+            actions = await self._extend_directory(record, stored_bytes)
         return await self._apply_effects(record, actions)
 
-    async def _extend_directory(self, record: Record, stored: int) -> Sequence[Action]:
+    async def _extend_directory(self, record: Record, stored_bytes: int) -> Sequence[Action]:
         """Append `record` and return the resulting actions, or none if it is a duplicate."""
         cache = self._cache
         if await self._is_duplicate(record, cache.directory.head):
             return ()
         try:
             self._check_directory_record(record)
-            await self._store_directory_record(record, stored)
+            await self._store_directory_record(record, stored_bytes)
         except HeadConflictError:  # from the store too, if another node was first
             self._priority.on_conflict(cache.directory, record, time.monotonic())
             raise
@@ -314,10 +314,10 @@ class MembershipService:
         if self._require_recovery_code:
             check_revocation_limit(directory, record, self._clock())
 
-    async def _store_directory_record(self, record: Record, stored: int) -> None:
+    async def _store_directory_record(self, record: Record, stored_bytes: int) -> None:
         """Store a checked record with its audit entry, if disk space and the signer's quota allow it."""
         cache = self._cache
-        quota = self._quota.spend(record, NO_KEYS, cache.directory, None, time.monotonic(), stored)
+        quota = self._quota.spend(record, NO_KEYS, cache.directory, None, time.monotonic(), stored_bytes)
         with self._hold_space(record, None, NO_KEYS), quota, self._audit_entry(record) as entry:
             await cache.append(record, None, extra_appends=(entry,))
 
@@ -350,12 +350,12 @@ class MembershipService:
         # 1. Do everything that reads the store first, because the room and the directory can change during a read.
         await self._limit_invitations(record, state)
         await self._limit_rooms(record)
-        stored = await self._stored_bytes(self._signer(record))
-        usage = await self._usage_entry(record, state, sealed)
+        stored_bytes = await self._stored_bytes(self._signer(record))
+        usage_entry = await self._usage_entry(record, state, sealed)
 
         # 2. Check the record and store it, with no other await in between.
         self._check_room_record(record, state, sealed)
-        await self._store_room_record(record, state, sealed, usage, stored)
+        await self._store_room_record(record, state, sealed, usage_entry, stored_bytes)
 
         # 3. Derive the broker's actions from the room's new state.
         return room_actions(record, state, self._cache.directory, sealed)
@@ -371,12 +371,17 @@ class MembershipService:
         self._limit_unprivileged(record, privileged=state.roles.get(self._signer(record)) == "owner")
 
     async def _store_room_record(
-        self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes], usage: dict[str, bytes], stored: int
+        self,
+        record: Record,
+        state: VerifiedRoom,
+        sealed: Mapping[str, bytes],
+        usage_entry: dict[str, bytes],
+        stored_bytes: int,
     ) -> None:
         """Store a checked record with its keys, index entries and audit entry, if disk space and quota allow it."""
         cache = self._cache
-        index_entries = index_changes(record, state, cache.directory) | usage
-        quota = self._quota.spend(record, sealed, cache.directory, state, time.monotonic(), stored)
+        index_entries = index_changes(record, state, cache.directory) | usage_entry
+        quota = self._quota.spend(record, sealed, cache.directory, state, time.monotonic(), stored_bytes)
         with self._hold_space(record, state, sealed), quota, self._audit_entry(record) as entry:
             await cache.append(record, state, sealed_keys=sealed, index_entries=index_entries, extra_appends=(entry,))
 

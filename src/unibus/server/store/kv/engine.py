@@ -60,7 +60,7 @@ class KvStore:
     async def open(
         cls,
         replica: Path,
-        server: StorageNats,
+        nats_server: StorageNats,
         *,
         node: str,
         replicas: int,
@@ -75,7 +75,7 @@ class KvStore:
 
         Args:
             replica: Path of the local SQLite replica.
-            server: This node's nats-server.
+            nats_server: This node's nats-server.
             node: This node's name.
             replicas: Replica count for a new bucket.
             log: The logger.
@@ -94,7 +94,7 @@ class KvStore:
         """
         kv_node = KvNode(
             await open_replica(replica, log),
-            server,
+            nats_server,
             bucket=bucket,
             node=node,
             replicas=replicas,
@@ -195,7 +195,7 @@ class KvStore:
         moving = False
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
             info, moving = await self._node.bucket.info(_STATUS_TIMEOUT)
-        durable = self._node.server.durable
+        durable = self._node.nats_server.durable
         return build_status(info, self.stale_reason(), self._node.progress.applied, durable=durable, moving=moving)
 
     async def close(self) -> None:

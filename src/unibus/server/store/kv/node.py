@@ -41,7 +41,7 @@ _STABLE_SECONDS = 10.0  # after following for this long, a repeated error is log
 _FEED_TIMEOUT = 0.05  # how long to wait for an acknowledged write on the feed before fetching it
 _QUORUM_TIMEOUT = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
 _CATCHING_UP = "it is fetching missed records"
-_NO_SERVER = "its nats-server is unreachable"
+_NATS_UNREACHABLE = "its nats-server is unreachable"
 _DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
 
 
@@ -70,7 +70,7 @@ class KvNode:
     def __init__(
         self,
         replica: SqliteReplica,
-        server: StorageNats,
+        nats_server: StorageNats,
         *,
         bucket: str,
         node: str,
@@ -86,7 +86,7 @@ class KvNode:
         self.roster = Roster(clock, monotonic)
         self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
-        self.server = server
+        self.nats_server = nats_server
         self._name = bucket
         self._key = node_key(node)
         self._replicas = replicas
@@ -116,7 +116,7 @@ class KvNode:
 
     def stale_error(self) -> StorageUnavailableError | None:
         """Return the error that reads should raise, or None if the replica is current."""
-        if self._needs_replay or self.server.records_damaged:
+        if self._needs_replay or self.nats_server.records_damaged:
             return StorageUnavailableError(_DAMAGED)
         return None if self.progress.is_current(self._now()) else _copy_error(self._error)
 
@@ -169,7 +169,7 @@ class KvNode:
 
     async def remove_heartbeat(self) -> None:
         """Remove this node's heartbeat. Call `close` first, so that no other follows."""
-        client = await self.server.connect()
+        client = await self.nats_server.connect()
         try:
             await RecordBucket(client, self._name, self._now).delete(self._key)
         finally:
@@ -180,9 +180,9 @@ class KvNode:
         last_logged = ""
         while not self._closing:  # nats-py swallows cancellations while it closes
             started_at = self._now()
-            self._needs_replay |= self.server.records_damaged
+            self._needs_replay |= self.nats_server.records_damaged
             try:
-                client = await self.server.connect()
+                client = await self.nats_server.connect()
                 try:
                     await self._run_session(client)
                 finally:
@@ -190,7 +190,7 @@ class KvNode:
                         attempts = 0
                         last_logged = last_logged if self._now() - started_at < _STABLE_SECONDS else ""
                     self._bucket = self._follower = None
-                    self._error = _lag_error(_NO_SERVER)  # until the reason is known
+                    self._error = _lag_error(_NATS_UNREACHABLE)  # until the reason is known
                     await nats_compat.close(client)
             except NodeOutdatedError as error:  # final, but the daemon stays up: its nats-server counts for the quorum
                 self._error = error
@@ -208,7 +208,7 @@ class KvNode:
                     self._log.warning("cannot replicate records from the cluster", reason=error.message)
                 last_logged = error.message
             except (nats.errors.Error, OSError) as error:
-                self._error = _lag_error(_NO_SERVER)
+                self._error = _lag_error(_NATS_UNREACHABLE)
                 self._log.warning("record store cannot reach nats-server", reason=str(error))
             except Exception:  # noqa: BLE001 - the node must recover from any error
                 self._error = _lag_error("replication failed unexpectedly (see the node's log)")
@@ -226,7 +226,7 @@ class KvNode:
             raise NoQuorumError(NO_QUORUM) from error
         follower = BucketFollower(bucket, self.replica, self.progress, stream, self.roster, self.on_applied, self._log)
         # Records that a damaged replica hid from this node may be anywhere before its checkpoint.
-        replay = self._needs_replay and not self.server.records_damaged
+        replay = self._needs_replay and not self.nats_server.records_damaged
         await follower.resume(registered_at if replay else 0)
         wait_feed = await bucket.subscribe(follower.on_message)
         await follower.load_roster(registered_at)
@@ -251,7 +251,7 @@ class KvNode:
 
     async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:
-            if self.server.records_damaged:
+            if self.nats_server.records_damaged:
                 self._needs_replay = True
                 replaying = False
             elif replaying:

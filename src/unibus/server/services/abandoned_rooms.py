@@ -59,7 +59,7 @@ class AbandonedRoomPurger:
 
         Raises:
             ForbiddenError: The user of `device` is not an admin.
-            RecoveryCodeRequiredError: They have a recovery key, and `device` is another one.
+            RecoveryCodeRequiredError: The admin has a recovery key, and `device` is not that key.
             InvalidInputError: The room ID is malformed.
             NotFoundError: The room does not exist or is not abandoned.
             StorageUnavailableError: The store is unavailable.
@@ -121,7 +121,7 @@ class AbandonedRoomPurger:
         """
         try:
             state = await self._cache.room(room)
-        except (NotFoundError, NodeOutdatedError):  # a room at a higher level is left to newer nodes
+        except (NotFoundError, NodeOutdatedError):  # a room at an unsupported protocol level is left to newer nodes
             return None
         directory = self._cache.directory
         if state.key_recipients(directory):  # an invitee can still accept

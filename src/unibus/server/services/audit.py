@@ -36,8 +36,9 @@ ANONYMOUS = "-"
 
 MAX_PENDING_REJECTIONS = 10_000
 LONG_TERM_BURST = 1000
-LONG_TERM_RATE = 1 / 3600  # per second
-"""An actor's second limit for rejections. Entries are never deleted, and a forgotten program can retry for years."""
+"""Rejections that are audited for one actor before `LONG_TERM_RATE` applies."""
+LONG_TERM_RATE = 1 / 3600
+"""Audited rejections per second and actor: entries are never deleted, and a forgotten program can retry for years."""
 
 Outcome = Literal["ok", "rejected"]
 
@@ -68,7 +69,8 @@ class AuditLog:
         self._clock = clock
         self._throttle = LogThrottle()
         self._long_term_limit = TokenBuckets(LONG_TERM_RATE, LONG_TERM_BURST, MAX_ACTORS)
-        self._recorded_errors: WeakSet[UnibusError] = WeakSet()  # a service and the HTTP layer may both report one
+        # A service and the HTTP layer may both report the same error.
+        self._recorded_errors: WeakSet[UnibusError] = WeakSet()
         self._write_tasks: set[asyncio.Task[None]] = set()
         self._appended: asyncio.Event | None = None
         """Set when an entry is written. Only created if a reader is waiting."""
@@ -109,7 +111,7 @@ class AuditLog:
             error: Why it was rejected.
             actor: A public nkey, or `ANONYMOUS`.
             target: The object of the action.
-            unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
+            unknown_client: The actor has a valid signature but is not a user, and so shares the anonymous rate limit.
             **details: Further fields. None values are omitted.
         """
         if error in self._recorded_errors:

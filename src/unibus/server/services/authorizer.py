@@ -90,11 +90,12 @@ class Authorizer:
         return state
 
     async def get_readable_head(self, actor: str, room: str, after: int = 0) -> Head:
-        """Return the last head of a room's log that `actor`, who has `after` records, may read.
+        """Return the head up to which `actor` may read a room's log. The actor already has the first `after` records.
 
         Former members can read up to their departure. Otherwise they could not tell removal from data loss.
-        Invitees can read all of it, to verify it before they accept. A room at a higher level can be read up to the
-        record that raised it, from which an older client learns that it must upgrade.
+        Invitees can read the whole log, to verify the room before they accept. If this node does not support the room's
+        protocol level, the log is readable up to the record that raised the level. That record tells an older client
+        to upgrade.
 
         Raises:
             UnknownUserError: The actor is unknown or revoked.
@@ -159,7 +160,7 @@ class Authorizer:
             )
         states = []
         for room in dict.fromkeys(rooms):
-            with suppress(NodeOutdatedError):  # it must not keep the user out of their other rooms
+            with suppress(NodeOutdatedError):  # one unsupported room must not keep the user out of their other rooms
                 states.append(await self._find_room(room))
         # Decide only now, with no further await: a removal or revocation may have arrived while the rooms loaded.
         self.require_user(user)
@@ -191,7 +192,10 @@ class Authorizer:
         return state.head.sequence
 
     def _check_revoked_devices_disconnected(self, user: str) -> None:
-        """Check that none of the user's connections can be a revoked device's: their messages name only the user."""
+        """Refuse the user until this node has disconnected the user's revoked devices.
+
+        A NATS subject names only the user, so until then a request could come from a revoked device.
+        """
         self._cache.check_current()
         devices = self._cache.directory.devices.values() if self._pending else ()
         if any(device.user == user and (DIRECTORY, device.revoked) in self._pending for device in devices):

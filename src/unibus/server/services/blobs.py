@@ -39,7 +39,7 @@ GRACE_PERIOD = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unkn
 RELIST_INTERVAL = 3600.0
 """Seconds between listings of a room in which no known blob is due to expire."""
 UPLOADS_PER_DAY = 10_000
-"""Per user. Each one leaves up to two audit entries, which outlast the blob and so escape its quota."""
+"""The limit per user, because each upload leaves up to two permanent audit entries that no quota counts."""
 _PAGE_SIZE = 1000
 _MAX_RATE_LIMIT_KEYS = 10_000
 
@@ -50,7 +50,8 @@ class BlobService:
     """Stores and serves the blobs of all rooms. Call `recount` before any other method.
 
     `clock` returns Unix seconds, and `shared` means that other nodes write to the same store. Methods that take an
-    `actor` can raise the errors of `Authorizer.require_member`; uploads also `ForbiddenError` without write access.
+    `actor` can raise the errors of `Authorizer.require_member`. The upload methods also raise `ForbiddenError` if the
+    actor may not write to the room.
     """
 
     def __init__(
@@ -121,11 +122,11 @@ class BlobService:
                 await self._sync_ledger(key)
                 raise
             info = await self._store.find(room, blob)
-            if info is not None:  # another node just completed it under another upload ID; see `_finish`
+            if info is not None:  # another node just completed this blob under another upload ID; see `_finish`
                 await self._store.abort_upload(key)
                 await self._sync_ledger(key)
                 return info
-            self._ledger.track(key, upload.size)  # `recount` may have missed it
+            self._ledger.track(key, upload.size)  # a concurrent `recount` may have dropped the reservation
             return upload
 
     async def _recheck_quota(self, key: BlobKey, size: int) -> None:
@@ -180,7 +181,7 @@ class BlobService:
         except DiskLowError as error:
             await self._drop_upload(key)  # otherwise one file that is too large would block the bus for a day
             await self._lock_and_sync_ledger(key)
-            if received > BATCH_BYTES:  # it filled the disk itself, and would again
+            if received > BATCH_BYTES:  # this upload filled the disk, so a retry would fail too
                 raise QuotaExceededError(f"the file does not fit: {error.message}") from error
             raise
         except UnibusError:
@@ -188,7 +189,7 @@ class BlobService:
             raise
 
     async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> BlobInfo:
-        """Turn a fully received upload into a blob. One that already exists is returned unchanged.
+        """Turn a fully received upload into a blob. A blob that already exists is returned unchanged.
 
         `manifest` is encrypted. `blob` is the blob ID, if it differs from the upload ID.
 
@@ -228,7 +229,7 @@ class BlobService:
         if info.key == blob_key:
             self._ledger.track(blob_key, info.size)
             if key != blob_key:
-                # An upload under the blob's own ID would now share its ledger entry and escape the quota.
+                # An upload under the blob's own ID would now share the blob's ledger entry and escape the quota.
                 await self._store.abort_upload(blob_key)
         return info
 

@@ -14,7 +14,8 @@ from unibus.server.services.interfaces import ClusterControl
 class ClusterAdminService:
     """Authorizes and audits cluster changes.
 
-    `cluster` is None on a single node. `liveness` maps each node to whether it is up.
+    `cluster` is None on a single node. `liveness` maps each node to whether it is up. `delete_heartbeat` deletes a
+    node's stored heartbeat, which removes the node from the list of nodes.
     """
 
     def __init__(

@@ -1,8 +1,9 @@
 """Finishes the erasure of deleted frames after a failure, a crash, a restore or a migration.
 
 Each whole-frame deletion has a permanent index entry, because the index must be derivable from the logs. Every node
-checks every entry once, which also tells it about the frames that other nodes have erased. It remembers that in a file,
-which is safe to lose, and forgets it when the stream may have regained a frame.
+checks every entry once, and so also learns which frames other nodes have erased. The node saves its progress in a file
+that is safe to lose. If an erased frame may be back in the stream, as after a restore, the node checks all entries
+again.
 """
 
 import asyncio
@@ -25,7 +26,7 @@ log = structlog.stdlib.get_logger("unibus.maintenance")
 INTERVAL = 60.0  # seconds between sweeps
 RETRY_INTERVAL = 5.0  # seconds until a failed sweep is retried
 ERASURES_FILE = "erasures"
-"""The file's name in the data directory."""
+"""The name of the progress file in the data directory."""
 _PAGE_SIZE = 500
 _PREFIX = "erasure/"
 
@@ -36,7 +37,13 @@ def erasure_index_key(room: str, sequence: int) -> str:
 
 
 class _Progress(BaseModel):
-    """The digests of the checked entries, and the stream's discontinuities and count of removed frames after that."""
+    """The contents of the progress file.
+
+    Attributes:
+        discontinuities: The jumps in the stream's numbering at the last check. A change reveals a restore.
+        removed: How many frames had been removed from the stream at the last check.
+        done: The digests of the index entries whose frames are known to be erased.
+    """
 
     discontinuities: list[list[int]]
     removed: int
@@ -44,7 +51,7 @@ class _Progress(BaseModel):
 
 
 class ErasureSweeper:
-    """Erases the frames in the index, while `check_ready` passes. It does not during a migration."""
+    """Erases the deleted frames that the index lists. Pauses while `check_ready` raises, as during a migration."""
 
     def __init__(
         self,
@@ -72,7 +79,7 @@ class ErasureSweeper:
             await asyncio.sleep(INTERVAL if finished else RETRY_INTERVAL)
 
     async def sweep(self) -> bool:
-        """Erase what this node has not yet seen erased, and return whether nothing is left."""
+        """Erase the deleted frames that are not yet known to be erased. Return False if the sweep must be retried."""
         try:
             async with self._lock:
                 self._check_ready()
@@ -94,7 +101,7 @@ class ErasureSweeper:
                     continue
                 try:
                     deletion = RoomDelete.model_validate_json(value)
-                except ValidationError:  # the record of a higher level, whose unknown members may limit what is erased
+                except ValidationError:  # the unknown fields of a newer protocol level may limit what is erased
                     log.warning("skipping a deletion that a newer unibus wrote: upgrade this node", room=room)
                     self._unreadable.add(digest)
                     continue
@@ -107,12 +114,15 @@ class ErasureSweeper:
                     finished = False
         if len(progress.done) > known:
             await self._check_stream()
-            with suppress(OSError):  # then the next start checks them again
+            with suppress(OSError):  # the entries are then checked again after a restart
                 await asyncio.to_thread(replace, self._path, progress.model_dump_json().encode())
         return finished
 
     async def _check_stream(self) -> StreamState:
-        """Start again if the stream was restored or went back in time. Otherwise its count of removals only grows."""
+        """Fetch the stream's state, and discard the progress if the stream was restored or rolled back.
+
+        The number of removed frames normally only grows, so a lower number reveals a rollback.
+        """
         state = await self._fetch_state()
         progress = self._progress
         discontinuities = state.numbering.to_json()

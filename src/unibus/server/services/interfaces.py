@@ -21,8 +21,8 @@ class Grants:
 
     Attributes:
         user: The user's public nkey.
-        write: The rooms that it may publish to.
-        read: The rooms whose signals it may receive.
+        write: The rooms that the connection may publish to.
+        read: The rooms whose signals the connection may receive.
     """
 
     user: str
@@ -71,14 +71,14 @@ class AccessPolicy(Protocol):
         """Check that a device may log in.
 
         Raises:
-            UnknownUserError: It is unknown, or it or its user is revoked.
+            UnknownUserError: The device is unknown or revoked, or its user is revoked.
             StorageUnavailableError: This node's state may be stale.
         """
 
     async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         """Compute the permissions of a new connection, without archived rooms and rooms that the user is not in.
 
-        If `rooms` is None, it gets as many of the user's rooms as one connection allows.
+        If `rooms` is None, the connection gets as many of the user's rooms as one connection allows.
 
         Raises:
             UnknownUserError: The user is unknown or revoked.
@@ -105,7 +105,7 @@ class BrokerEffects(Protocol):
     """Broker operations that follow an append. None of them fails because a client has disconnected."""
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
-        """Notify users of an appended record. `sealed` has keys by user, and each gets only their own."""
+        """Notify users of an appended record. Each user gets only their own key from `sealed`."""
 
     async def revoke_room(self, user: str, room: str) -> None:
         """Close the user's deliveries for `room` and all their connections that can access it."""
@@ -119,11 +119,11 @@ class BrokerEffects(Protocol):
         Args:
             log: The record's log.
             position: The record's sequence number.
-            revoked: The access that it revokes. If a node does not respond, this node deletes that node's affected
-                consumers.
+            revoked: The access that the record revokes. If another node does not respond, this node deletes the
+                affected consumers on that node.
 
         Returns:
-            The names of the nodes that did not confirm it, including those that seem to be down.
+            The names of the nodes that did not confirm the revocation, including nodes that seem to be down.
         """
 
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
@@ -135,11 +135,11 @@ class BrokerEffects(Protocol):
             size: The maximum total bytes, or None for no limit.
 
         Returns:
-            Whether the room has more frames than one call can count, so that it should be repeated now.
+            Whether the room has more frames than one call can count, in which case the caller should call again now.
         """
 
     async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
-        """Erase a frame of `room`, if the stored one is what `deletion` describes. Return False if a retry is due."""
+        """Erase the frame of `room` that matches `deletion`, if any. Return False if the erasure must be retried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,11 +183,11 @@ class VerifiableMessages(MessageExporter, Protocol):
         """Ensure that a backup inside the block reads only from replicas that were just verified.
 
         Raises:
-            BrokerUnavailableError: That cannot be confirmed.
+            BrokerUnavailableError: A stream leader's replica is not intact, or a leader changed during the block.
         """
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
-        """Restore the snapshot at `path` into a temporary server, and compare the result with the running stream.
+        """Restore the snapshot at `path` into a temporary nats-server, and compare it with the running stream.
 
         Returns:
             A description of the messages that are lost, or None if there are none.
@@ -213,7 +213,7 @@ class ClusterControl(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """The bytes that a store has room for: of messages, of new blobs, and of both together."""
+    """A store's available space in bytes: for messages, for new blobs, and for both together."""
 
     messages: int
     blobs: int
@@ -224,12 +224,12 @@ class MessageImporter(Protocol):
     """Broker operations for the target of a restore or migration."""
 
     async def capacity(self) -> Capacity:
-        """Return the room for an import."""
+        """Return the space that is available for an import."""
 
     async def import_snapshot(self, path: Path, state: StreamState, source: str, /) -> StreamState:
         """Import a stream snapshot, preserving its sequence numbers, and return the stream's state. Idempotent.
 
-        `source` is the bus's content digest. What an interrupted import with this digest left behind is replaced.
+        `source` is the bus's content digest. Data left by an interrupted import with the same digest is replaced.
 
         Raises:
             ConstraintError: The stream already contains other messages.

@@ -68,7 +68,7 @@ async def sweep(
         try:
             claimed = claimed or await claims.claim_job(job, interval, clock())
             if claimed:
-                await claims.catch_up()  # the claim proves nothing about this node's records on a retry
+                await claims.catch_up()  # a retry reuses its old claim, so this node's records may be stale
                 await work()
             claimed = False
             backoff = backoff_delays(SWEEP_RETRY_INTERVAL, SWEEP_INTERVAL, jitter=False)

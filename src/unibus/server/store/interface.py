@@ -54,7 +54,10 @@ class IndexTotal(NamedTuple):
 
 
 def parse_amount(value: bytes) -> int:
-    """Return an index entry's value as a decimal number, or 0 if it is none. An older node restores any value."""
+    """Parse an index entry's value as a decimal number, or return 0 if the value is not a number.
+
+    Any value is possible, because an older node restores these entries from a backup without validating them.
+    """
     return int(value[:15]) if value.isdigit() else 0
 
 
@@ -123,7 +126,7 @@ class Store(Protocol):
     async def index_total(self, prefix: str) -> IndexTotal:
         """Return the total of the entries under `prefix`, which must extend to the last slash of their names.
 
-        Only the first call for a prefix reads the entries. They stay in memory from then on.
+        The first call that finds entries under a prefix caches them, so later calls do not read the database.
         """
 
     async def claim(self, name: str, expires_at: int) -> bool:
@@ -138,7 +141,10 @@ class Store(Protocol):
         """
 
     async def prune_claims(self, now: int) -> int:
-        """Delete the claims that expired before the Unix time `now`, unless they expire by themselves. Count them."""
+        """Delete the claims that expired before the Unix time `now`, and return their number.
+
+        An engine whose claims expire automatically returns 0.
+        """
 
     async def sync(self) -> None:
         """Wait until every write that any node acknowledged before this call is readable here."""
@@ -147,7 +153,7 @@ class Store(Protocol):
         """Check that this store is up to date.
 
         Raises:
-            StorageUnavailableError: It may be stale. A `NoQuorumError` if the cluster has no quorum.
+            StorageUnavailableError: The store may be stale. Without a quorum, the error is a `NoQuorumError`.
         """
 
     def stale_reason(self) -> str | None:

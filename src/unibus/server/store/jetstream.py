@@ -29,7 +29,7 @@ STREAM_NOT_FOUND = 10059
 CONFLICT = frozenset({10071, 10164})
 """The subject's last sequence is not the expected one, or another write to it is in flight."""
 FULL = frozenset({10002, 10023, 10047, 10077})
-"""The account, the server or the stream is out of storage."""
+"""The account, nats-server or the stream is out of storage."""
 _MESSAGE_NOT_FOUND = 10037
 _DELETE_FAILED = 10057
 _SERVER_NOT_MEMBER = 10044
@@ -82,7 +82,7 @@ class StreamMessage:
 
 
 class Replication(NamedTuple):
-    """A stream's info. While it is `moving` to other replicas, those that it lists may not vote yet."""
+    """A stream's info. While the stream is `moving` to other replicas, some listed replicas may not vote yet."""
 
     info: StreamInfo
     moving: bool
@@ -101,7 +101,7 @@ class JetStream:
 
     Every method can raise:
         APIError: JetStream rejected the request.
-        NoRespondersError: No server received the request, so nothing was done.
+        NoRespondersError: No nats-server received the request, so nothing was done.
         TimeoutError, OSError, nats.errors.Error: The outcome is unknown.
     """
 
@@ -225,8 +225,8 @@ class JetStream:
                 await subscription.unsubscribe()
 
     async def delete_message(self, stream: str, sequence: int, *, erase: bool = False) -> bool:
-        """Delete one message if it exists, and return whether this did. `erase` also overwrites it on disk."""
-        # nats.js cannot set no_erase, without which the server overwrites the message on disk.
+        """Delete one message and return whether it was deleted. `erase` also overwrites it on disk."""
+        # nats.js cannot set no_erase, without which nats-server overwrites the message on disk.
         call = f"STREAM.MSG.DELETE.{stream}"
         body = {"seq": sequence, "no_erase": not erase}
         return bool(await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED)))
@@ -240,11 +240,11 @@ class JetStream:
         return await self._run(lambda: self._context.consumer_info(stream, name))
 
     async def delete_consumer(self, stream: str, name: str) -> bool:
-        """Delete a consumer. Return False if the server that responds does not know it."""
+        """Delete a consumer. Return False if the nats-server that responds does not know it."""
         return bool(await self._run(lambda: _none_if_missing(self._context.delete_consumer(stream, name))))
 
     async def remove_server(self, name: str) -> None:
-        """Remove a server from the JetStream cluster if it is a member. Requires the system account."""
+        """Remove a nats-server from the JetStream cluster if it is a member. Requires the system account."""
         await self._run(lambda: _ignoring(self._request("SERVER.REMOVE", {"peer": name}), _SERVER_NOT_MEMBER))
 
     @property
@@ -259,7 +259,7 @@ class JetStream:
         except NoStreamResponseError as error:
             raise nats.errors.NoRespondersError from error
         except ServiceUnavailableError as error:
-            if error.code is None:  # made up by nats.js, not sent by a server
+            if error.code is None:  # made up by nats.js, not sent by nats-server
                 raise nats.errors.NoRespondersError from error
             raise
         except (ValueError, TypeError, KeyError) as error:

@@ -104,7 +104,7 @@ class QuotaLedger:
         """Return whether the usage must be read from the cluster again.
 
         This node does not see the uploads that other nodes accepted since the last recount. It assumes that each of
-        `MAX_PEERS` nodes accepted as much as it did, and recounts if that would exceed a quota.
+        `MAX_PEERS` nodes accepted as many bytes as this node, and recounts if that would exceed a quota.
         """
         user_remaining = self._limits.max_user_bytes - self._by_owner[owner]
         total_remaining = self._limits.max_total_bytes - self.total

@@ -1,7 +1,8 @@
-"""Each user's quotas of records, which are never deleted: a total, and a daily quota that a node counts in memory.
+"""Limits the records that each user may append, because records are never deleted.
 
-Beyond the daily quota, each device has an allowance of its own, so that a thief cannot keep the owner from undoing the
-damage. Repairs are not refused, except for self-provoked ones far beyond a quota. See docs/decisions/0073.
+A user has a total quota, and a daily quota that each node counts in memory. Beyond the daily quota, each device has an
+allowance of its own, so that a thief cannot keep the owner from undoing the damage. Repairs (see `repairs`) are not
+refused, except for self-provoked repairs far beyond a quota. See docs/decisions/0073.
 """
 
 import math
@@ -20,9 +21,10 @@ from unibus.model.sizes import format_size, pluralize
 from unibus.server.services.limits.repairs import DAY, is_repair, is_self_provoked
 from unibus.server.services.limits.reserve import CLEANUP, ORDINARY, fraction_to_keep
 
-ALLOWANCE = 0.2  # of each daily limit
-CEILING = 2  # times a limit on bytes, up to which self-provoked repairs and deletions go on
+ALLOWANCE = 0.2  # the fraction of each daily limit that a device may still use after its user has reached the limit
+CEILING = 2  # self-provoked repairs and deletions are accepted up to this multiple of a byte limit
 RECORD_OVERHEAD = 1024  # bytes, for a record's audit entry and index entries
+# Each daily limit is identified by the daemon's flag that sets the limit.
 _RECORDS = "--record-quota-count"
 _BYTES = "--record-quota-size"
 _DIRECTORY = "--directory-quota-size"
@@ -36,10 +38,10 @@ class RecordLimits:
 
     Attributes:
         records: Records in a day.
-        daily_bytes: Bytes of records and sealed keys in a day. None follows the disk's size.
+        daily_bytes: Bytes of records and sealed keys in a day. If None, the limit is derived from the total quota.
         directory_bytes: Bytes in a day of all notes, and of the directory records of non-admins.
-        stored_bytes: Bytes of records and sealed keys in all. None follows the disk's size.
-        rooms: How many rooms they can be in.
+        stored_bytes: Bytes of records and sealed keys in total. If None, the limit is derived from the disk's size.
+        rooms: How many rooms the user can be in.
     """
 
     records: int = 10_000
@@ -49,7 +51,10 @@ class RecordLimits:
     rooms: int = 2_000
 
     def max_stored(self, disk_size: int) -> int:
-        """Return the limit on a user's total. Not by free space, which others could use up to lock them out."""
+        """Return each user's total quota in bytes.
+
+        The default depends on the disk's size, not its free space, which one user could use up to lock out the others.
+        """
         if self.stored_bytes is not None:
             return self.stored_bytes
         return disk_size // 20
@@ -63,7 +68,10 @@ class RecordLimits:
 
 
 def charged_device(record: Record, directory: Directory) -> DeviceEntry | None:
-    """Return the device that a valid record counts for. A join uses up an invite, which was counted."""
+    """Return the device whose quota a valid record uses, or None if the record is free.
+
+    The bus's first record is free. A join is free too, because it uses up an invite that was already charged.
+    """
     body = record.body
     if isinstance(body, BusCreate | UserJoin):
         return None
@@ -88,7 +96,14 @@ def _daily_cost(
 
 @dataclass(slots=True)
 class _DailyUsage:
-    """One user's day, counted by flag. `exceeded_at` is the directory's sequence when a limit first applied."""
+    """How much of each daily limit one user has used. The counters are keyed by the limit's flag.
+
+    Attributes:
+        ends_at: The end of the user's day, in monotonic seconds.
+        total: The usage of all the user's devices together.
+        by_device: How much of its allowance each device has used.
+        exceeded_at: The directory's sequence when the user first exceeded a limit on this day.
+    """
 
     ends_at: float
     total: Counter[str] = field(default_factory=Counter)
@@ -97,7 +112,9 @@ class _DailyUsage:
 
     def allowance_used(self, device: DeviceEntry, directory: Directory) -> Counter[str]:
         self.exceeded_at = self.exceeded_at or directory.head.sequence
-        while device.added > self.exceeded_at:  # or adding devices would add allowances without end
+        # A device that was added after the quota ran out shares the allowance of the device that added it. Otherwise
+        # a user could gain allowances without limit by adding devices.
+        while device.added > self.exceeded_at:
             device = directory.devices[device.added_by]
         return self.by_device[device.id]
 
@@ -120,12 +137,12 @@ class RecordQuota:
         now: float,
         stored: int = 0,
     ) -> Iterator[None]:
-        """Count a valid record if the block, which appends it, succeeds. `now` is in monotonic seconds.
+        """Check the quotas for a valid record, and charge for the record if the `with` block succeeds.
 
-        `stored` is the signer's total so far, in bytes.
+        `now` is in monotonic seconds. `stored` is how many bytes of the total quota the signer has already used.
 
         Raises:
-            LimitReachedError: The total is spent, or both the daily quota and the device's allowance are.
+            LimitReachedError: The total quota is used up, or both the daily quota and the device's allowance are.
         """
         device = charged_device(record, directory)
         if device is None:
@@ -143,7 +160,8 @@ class RecordQuota:
                 if used[flag] >= limits[flag] * ALLOWANCE:
                     raise self._error(flag, limits[flag], usage.ends_at - now)
         elif room is not None:
-            excess = {}  # a thief chooses how many removals and rotations the owner needs
+            # Repairs in rooms use no allowance, because a thief chooses how many removals and key rotations are needed.
+            excess = {}
         yield
         usage.total.update(cost)
         used.update(excess)

@@ -1,4 +1,8 @@
-"""What a recovery key can do that a stolen device cannot: destroy at scale. Also, who wins a race for a log."""
+"""Limits the damage that a stolen device can do.
+
+Destructive actions, such as revoking many users, need the user's recovery key. Removals get priority over other appends
+to a log, so that a thief cannot block them.
+"""
 
 from typing import NamedTuple
 
@@ -47,14 +51,19 @@ class _Priority(NamedTuple):
 
 
 class RemovalPriority:
-    """Holds back other writers after a `Removal` has lost a race. Times are monotonic. The directory has no `room`.
+    """Delays other writers for up to `PRIORITY_SECONDS` after a `Removal` has failed with a head conflict.
 
-    A record names the head that it extends, so a thief who kept appending could otherwise prevent the recovery. With an
-    admin's device they can have added any number of members, so those wait too: an admin could revoke them anyway.
-    Each node decides for itself, and the client moves to the next one after each conflict.
+    A record names the head that it extends, so a thief who kept appending could make every attempt at a removal
+    conflict. Two kinds of record therefore get priority:
 
-    Likewise, a room's owner or an admin holds back those without that role. Anyone can lose races on purpose, so this
-    delays only what they could prevent anyway: never a repair, such as leaving, a due rotation or their own removal.
+    - A device's revocation by a recovery key delays the user's other devices. If the user is an admin, all non-admins
+      wait too, because the thief may have added any number of users. An admin could revoke those users anyway.
+    - A removal by a room's owner or by an admin delays the log's writers who lack that role. The remover could cause
+      conflicts on purpose, so repairs such as leaving or a due key rotation are not delayed. The only repair that
+      waits is the withdrawal of an invite, because a thief may have many invites to withdraw.
+
+    Each node decides for itself, and the client moves to the next node after each conflict. In the methods, `now` is in
+    monotonic seconds, and `room` is None for a directory record.
     """
 
     def __init__(self) -> None:
@@ -62,7 +71,7 @@ class RemovalPriority:
         self._removals: dict[str, _Priority] = {}  # by log
 
     def on_conflict(self, directory: Directory, record: Record, now: float, room: VerifiedRoom | None = None) -> None:
-        """Note that `record` did not extend the head."""
+        """Start a period of priority if `record`, which failed with a head conflict, is entitled to priority."""
         signer = directory.devices.get(record.device)
         if isinstance(record.body, DeviceRevoke) and signer and signer.is_recovery and signer.revoked is None:
             self._recovery_deadlines[signer.user] = now + PRIORITY_SECONDS
@@ -78,7 +87,7 @@ class RemovalPriority:
             return
         if _may_remove(directory, record.device, room):
             del self._removals[record.log]  # the removal has won, or must be signed again anyway
-        elif isinstance(record.body, InviteWithdraw) or not is_repair(record, directory, room):  # invites can pile up
+        elif isinstance(record.body, InviteWithdraw) or not is_repair(record, directory, room):
             remover = directory.handle_of(self._removals[record.log].remover)
             raise RateLimitedError(f"{remover} is changing who has access: retry in a few seconds", retry_after=1)
 

@@ -1,8 +1,11 @@
 """Identifies repairs: the records that take access away, which neither a quota nor a lack of space may refuse.
 
-Repairs cannot be repeated at will. Each one ends something that an earlier, refusable record granted. The exception is
-a recovery, which grants a device that the next one revokes, so only a few of those a day are repairs. But repairs that
-seal a new room key can be far larger than what they end, so there is a limit on those that a user provokes alone.
+Repairs cannot be repeated at will, because each repair ends access that an earlier, refusable record granted. Two cases
+still need a limit:
+
+- A recovery adds a device, which the next recovery can revoke. Only `RECOVERIES_PER_DAY` recoveries count as repairs.
+- A repair that seals a new room key can be far larger than the record that granted the access. `record_quota` therefore
+  limits *self-provoked* repairs, which a user can make necessary without anyone's help.
 """
 
 from typing import get_args
@@ -32,7 +35,7 @@ _ROOM_ROLES = get_args(RoomRole)  # highest first
 
 
 def is_recent(at: int, now: float) -> bool:
-    """Return whether a record dated `at` is from the day before `now`. Both are Unix times."""
+    """Return whether a record dated `at` is from the 24 hours before `now`. Both are Unix times."""
     return now - DAY < at <= now + 2 * CLOCK_TOLERANCE  # a later record was accepted while a clock was wrong
 
 
@@ -45,7 +48,7 @@ def rotation_causes(record: Record, directory: Directory, room: VerifiedRoom | N
 
 
 def is_self_provoked(record: Record, directory: Directory, room: VerifiedRoom | None) -> bool:
-    """Return whether a valid record is a rotation for its signer's own devices, or withdraws an invitation."""
+    """Return whether a valid record withdraws an invitation, or is a key rotation that its signer made due."""
     if room and isinstance(record.body, RoomRemove):
         return record.body.user not in room.roles
     return any(user == directory.user_of(record.device) for user in rotation_causes(record, directory, room))

@@ -1,8 +1,8 @@
 """Keeps a reserve of free space on the disks that hold the records, so that a revocation can always be stored.
 
-Ordinary writes stop at the reserve. Those that free space may use half of it. Any member can repeat them, so repairs in
-rooms, which can be large and many, have another quarter. The rest is for the directory's repairs, which are never
-refused.
+Ordinary writes stop at the reserve. Cleanups, which are records that free space, may use half of the reserve. Any
+member can use up that half, so repairs in rooms, which can be large and many, may use another quarter. The last quarter
+is for revocations in the directory, which are never refused.
 """
 
 import contextlib
@@ -108,7 +108,7 @@ class SpaceReserve:
         return space is None or keep == REVOCATION or space.available(keep) >= (self._in_flight + size) * _COPIES
 
     def check(self, size: int = 0, keep: float = ORDINARY) -> None:
-        """Raise `DiskLowError` unless the write `fits`, and count it."""
+        """Raise `DiskLowError` unless the write `fits`. Deduct an accepted write from the other nodes' free space."""
         if not self.fits(size, keep):
             raise DiskLowError(DISK_LOW, retry_after=60.0)  # so that calls fail instead of waiting
         self._admitted[-1] += size
@@ -159,7 +159,7 @@ class SpaceReserve:
         if own is None:
             return None
         peers, spare = self._peers
-        written = sum(self._admitted) * _COPIES  # which the peers may not have announced yet
+        written = sum(self._admitted) * _COPIES  # the other nodes' heartbeats may not reflect these bytes yet
         spaces = [own, *(Space(max(0, peer.free - written), peer.reserve, peer.size) for peer in peers)]
         return sorted(spaces, key=Space.available)[min(max(spare, 0), len(peers))]
 

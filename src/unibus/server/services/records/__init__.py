@@ -1,1 +1,1 @@
-"""Reading and appending signed records, and acting on those that this node or another has appended."""
+"""Reading and appending signed records, and applying their effects on every node."""

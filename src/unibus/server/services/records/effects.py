@@ -118,7 +118,7 @@ def _users_losing_access(record: Record, directory: Directory, members: frozense
             return frozenset({user} if role == "reader" else ())
         case RoomArchive():
             return members
-        case LogUpgrade(level=level):  # this node would miss later removals
+        case LogUpgrade(level=level):  # at an unsupported level, this node would miss later removals
             return frozenset() if is_supported(level) else members
         case _:
             assert_never(record.body)

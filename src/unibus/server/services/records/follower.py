@@ -104,7 +104,7 @@ class RecordFollower:
         self._cache = cache
         self._effects = effects
         self._tracker = tracker
-        # the value is None unless the record revokes access
+        # Each item is a log, a position and the raw record. The record is None unless it may revoke access.
         self._queue: deque[tuple[str, int, bytes | None]] = deque()
         self._wakeup = asyncio.Event()
 
@@ -148,7 +148,7 @@ class RecordFollower:
             await perform([action for action in actions if isinstance(action, Disconnect | RevokeRoom)], self._effects)
 
     async def _compute_actions(self, name: str, position: int, raw: bytes) -> Sequence[Action]:
-        """Return a record's actions. After a raised level there are none, as that record has closed the log."""
+        """Return a record's actions. Records after an unsupported upgrade have none: the upgrade revoked all access."""
         directory = self._cache.directory
         room = name.removeprefix(ROOM_PREFIX)
         if name == DIRECTORY:
@@ -157,7 +157,8 @@ class RecordFollower:
             return directory_actions(read_record(raw), directory)
         try:
             state = await self._cache.readable_part(room)
-        except (InvalidRecordError, NodeOutdatedError):  # retrying would hold up the revocations in all other logs
+        except (InvalidRecordError, NodeOutdatedError):
+            # The room is unreadable, so revoke everyone's access. Retrying would delay the revocations in other logs.
             return [RevokeRoom(user, room) for user in directory.users if directory.is_active(user)]
         if _is_after_unsupported_upgrade(state, position):
             return ()

@@ -251,7 +251,7 @@ class MembershipService:
         return await asyncio.shield(task)
 
     def _signer(self, record: Record) -> str:
-        """Return the user that a record is signed for. An invitee's own key stands in, as it is not a device yet."""
+        """Return the user whose device signed a record, or the signing key itself if the key is not a device yet."""
         device = self._cache.directory.devices.get(record.device)
         return record.device.nkey if device is None else device.user
 
@@ -295,7 +295,7 @@ class MembershipService:
         try:
             self._check_directory_record(record)
             await self._store_directory_record(record, stored_bytes)
-        except HeadConflictError:  # from the store too, if another node was first
+        except HeadConflictError:  # storing raises this too, if another node appended first
             self._priority.on_conflict(cache.directory, record, time.monotonic())
             raise
         return directory_actions(record, cache.directory)
@@ -306,7 +306,8 @@ class MembershipService:
         if isinstance(record.body, UserJoin | DeviceRequest):
             # Use this node's clock: the invitee could backdate the record by five minutes.
             invite = get_usable_invite(directory, record.body.invite, int(self._clock()))
-            if invite.created_at > self._clock() + 2 * CLOCK_TOLERANCE:  # it would outlive its lifetime, and restores
+            # An invite dated in the future would stay valid for too long, and a restore would not invalidate it.
+            if invite.created_at > self._clock() + 2 * CLOCK_TOLERANCE:
                 raise InviteExpiredError("this invite is dated in the future, so a clock was wrong: ask for a new one")
         directory.check(record)
         _refuse_unknown_level(record)
@@ -436,7 +437,11 @@ class MembershipService:
             )
 
     async def _usage_entry(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> dict[str, bytes]:
-        """Add a record to a user's total. A rotation counts for who made it due, or they could use up others' quota."""
+        """Return the index entry that charges a room record to a user's total quota.
+
+        A key rotation is charged to a member who made the rotation due. If the signer were charged, one member could
+        use up the other members' quotas.
+        """
         user = self._signer(record)
         causes = rotation_causes(record, self._cache.directory, state)
         if causes and user not in causes:
@@ -464,7 +469,7 @@ class MembershipService:
         try:
             state.check(record, directory)
         except LogForkedError as error:
-            # LogForkedError blames the server. Here it is the client that referenced an unknown head.
+            # LogForkedError blames the node. Here it is the client that referenced an unknown head.
             raise _directory_conflict(directory) from error
         # The record must reflect every revocation, or a revoked user or device could open the new key. It must
         # reflect every demotion, or a former admin could add users without their consent.
@@ -474,7 +479,10 @@ class MembershipService:
             raise _directory_conflict(directory)
 
     async def _start_deletion(self, actions: Sequence[Action]) -> None:
-        """Let a slow deletion outlast the request. The record is stored, and the sweep finishes what is left."""
+        """Perform `actions` in the background, and wait for them for at most `MAX_DELETION_WAIT`.
+
+        The record is already stored, so the periodic sweeps finish a deletion that fails.
+        """
         task = asyncio.create_task(perform(actions, self._effects), name="deletion")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -512,7 +520,10 @@ def _audit_target(record: Record) -> str | None:
 
 
 def _audit_devices(record: Record, directory: Directory) -> dict[str, str | None]:
-    """Name the devices that a valid record adds or revokes, and the one that signed it if its user has had several."""
+    """Return the audit details that name the devices which a valid record adds or revokes.
+
+    The signing device is named too, if its user has ever had more than one device.
+    """
     body = record.body
     signer = directory.devices.get(record.device)
     details = {"by": signer.name if signer and signer.sealing else None}

@@ -41,7 +41,8 @@ class QueryService:
         log = room_log(room)
         page = await self._read_page(log, after, limit, await self._authorizer.get_readable_head(actor, room, after))
         if not is_supported((await self._cache.readable_part(room)).level) and (last := await self._store.last(log)):
-            # A newer client must not take the upgrade for the log's end. It asks another node for the rest.
+            # This node cannot serve the records after the upgrade. Report the real head, so that a newer client asks
+            # another node for them.
             return RawLogPage(page.records, Head(last.position, digest(last.value)))
         return page
 
@@ -75,9 +76,10 @@ class QueryService:
         return key.nkey if key.nkey in self._cache.directory.invites else None
 
     def get_invite(self, invite: str, now: int) -> tuple[InviteEntry, Head, bool]:
-        """Return an invite, the directory head to extend, and whether it has led to a new device.
+        """Return an invite, the directory head to extend, and whether the device that asked to link has been added.
 
-        Raises as `get_usable_invite`, except that a device that has made its request can poll until the invite expires.
+        Raises the errors of `get_usable_invite`. However, a device that has used the invite for its link request can
+        keep polling until the invite expires.
         """
         directory = self._cache.directory
         entry = directory.invites.get(invite)

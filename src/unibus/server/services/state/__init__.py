@@ -1,1 +1,1 @@
-"""What a node keeps about the signed logs and beside them: its verified cache, the room index and claims."""
+"""A node's state: the verified cache of the signed logs, the room index, claims and the migration log."""

@@ -49,7 +49,7 @@ class ClaimService:
         return claimed
 
     async def claim_job(self, job: str, interval: float, now: float) -> bool:
-        """Elect one node to run a periodic job: return whether this one was the first to claim the current period.
+        """Elect one node to run a periodic job: return whether this node was the first to claim the current period.
 
         `interval` is the length of a period in seconds, and `now` the Unix time.
 

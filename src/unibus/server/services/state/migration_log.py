@@ -1,8 +1,8 @@
 """The log that records the start and the end of an import into this store, by a migration or a restore.
 
-No node serves in between, because the bus is incomplete. Used request nonces are not migrated, so the target cannot
-tell which requests the source has already accepted. It rejects all that may have been: those signed up to
-`MAX_CLOCK_SKEW` after the source stopped, unless they carry a nonce that the target issued.
+No node serves during an import, because the bus is incomplete. Used request nonces are not migrated, so the target
+cannot tell which requests the source has already accepted. To prevent replays, the target rejects every request that
+was signed up to `MAX_CLOCK_SKEW` after the source stopped, unless the request carries a nonce that the target issued.
 """
 
 from typing import Literal

@@ -65,9 +65,9 @@ def retention_index_key(room: str = "") -> str:
 
 
 def usage_index_key(user: str, room: str = "") -> str:
-    """Return the index key for the bytes of a room's log that count for a user, or without `room` the user's prefix.
+    """Return the index key for a user's quota usage in one room, or without `room` the user's prefix.
 
-    Older nodes do not add to these entries, so they are a lower bound.
+    The value is in bytes. Older nodes do not update these entries, so the value is a lower bound.
     """
     return f"usage/{user}/{room}"
 
@@ -87,7 +87,7 @@ async def read_usage(store: Store, prefix: str) -> int:
 
 
 def usage_by_room(entries: Iterable[tuple[str, bytes]]) -> Counter[str]:
-    """Sum the usage entries among a whole index by room."""
+    """Sum the usage entries by room, ignoring all other index entries."""
     usage = Counter[str]()
     for key, value in entries:
         if key.startswith("usage/"):

@@ -1,8 +1,8 @@
 """The daemon's verified in-memory state: the whole directory and an LRU cache of rooms.
 
-It is built from stored records with the same checks that clients apply, so a tampered store fails to load. Services
-change it only through `append`. A log that a newer node has raised to an unknown level is read up to that record, and
-then used for no decision, because a later record could be a removal.
+The state is built from stored records with the same checks that clients apply, so a tampered store fails to load.
+Services change the state only through `append`. If a newer node raises a log to an unsupported protocol level, the log
+is read only up to the upgrade record. Such a log cannot grant access, because an unread record could be a removal.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class StateCache:
         self._loaded = False
         self.directory = Directory()
         self.directory_bytes: Counter[str] = Counter()
-        """The part of the directory that counts for each user's total."""
+        """The bytes of directory records that count towards each user's total quota."""
         self.directory_damage: str | None = None
         """Set while an invalid record hides the rest of the directory, which could hold a revocation."""
         self.restore_cutoff = 0
@@ -127,7 +127,7 @@ class StateCache:
         """Check that the store is up to date and has been loaded. Unlike `check_current`, this allows a migration.
 
         Raises:
-            StorageUnavailableError: It is stale or still loading.
+            StorageUnavailableError: The store is stale, or the directory is still loading.
         """
         self._store.check_current()
         if not self._loaded:
@@ -173,14 +173,14 @@ class StateCache:
         Raises:
             NotFoundError: The room does not exist.
             StorageUnavailableError: The store is unavailable or contains an invalid record.
-            NodeOutdatedError: The room's level is too high.
+            NodeOutdatedError: This node does not support the room's protocol level.
         """
         state = await self.readable_part(room)
         check_level(state)
         return state
 
     async def readable_part(self, room: str) -> VerifiedRoom:
-        """Like `room`, but return a room at a higher level as it was when the level was raised."""
+        """Like `room`, but if the room's protocol level is unsupported, return the state at the upgrade record."""
         log = room_log(room)
         if room not in self._rooms:
             await self._load_room(room)

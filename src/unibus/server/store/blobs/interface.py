@@ -144,7 +144,8 @@ class BlobStore(Protocol):
     async def remove(self, scope: str, blob: str, *, erase: bool = False) -> BlobInfo | None:
         """Remove a blob and return it, or None if it did not exist.
 
-        With `erase`, an engine whose files outlive the blob overwrites its metadata and, if it is small, its data.
+        JetStream's files can retain deleted data. With `erase`, the object store engine therefore overwrites the blob's
+        metadata, and also the data of a small blob.
         """
 
     async def sizes(self) -> Mapping[BlobKey, int]:

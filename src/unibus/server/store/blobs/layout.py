@@ -138,7 +138,7 @@ class BlobLayout:
         return self._open_file(scope, blob, "data")
 
     def _open_file(self, scope: str, blob: str, name: str) -> int:
-        # A blob's directory appears and disappears whole, so a file that is missing while it stays in place was lost.
+        # A blob's directory appears and disappears whole, so a file that is missing from the directory was lost.
         directory = self._blobs / scope / blob
         with closing_fd(os.open(directory, os.O_RDONLY | _OPEN_FLAGS)) as parent:
             try:

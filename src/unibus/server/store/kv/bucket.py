@@ -1,7 +1,7 @@
 """JetStream requests for the KV bucket that holds a cluster's records.
 
 Every request has a timeout, and every write distinguishes success, failure and an unknown outcome. Reads that must be
-current go to the stream leader. Listings and direct gets may come from a lagging server.
+current go to the stream leader. Listings and direct gets may come from a lagging replica.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
 class NewKey(NamedTuple):
-    """A key to write only if it does not exist. The server deletes it after `ttl` seconds."""
+    """A key to write only if it does not exist. nats-server deletes the key after `ttl` seconds."""
 
     key: str
     value: bytes
@@ -77,7 +77,7 @@ class RecordBucket:
 
     @property
     def paused(self) -> bool:
-        """Whether `create` is waiting for the cluster to respond to a write. A `put` that succeeds ends that."""
+        """Whether `create` is paused because a write is still unanswered. A successful `put` ends the pause."""
         return self._gate.paused
 
     async def ensure(self, replicas: int) -> str:
@@ -104,7 +104,7 @@ class RecordBucket:
                 await self._js.update_stream(merged_config)
             # The creation time identifies the stream, and nats.js would truncate it.
             info = await self._js.request(f"STREAM.INFO.{self._stream}")
-        if not info["config"].get("allow_atomic"):  # older servers store a batch as separate messages
+        if not info["config"].get("allow_atomic"):  # an older nats-server stores a batch as separate messages
             raise StorageUnavailableError(
                 "nats-server is too old for --store kv, which needs atomic batches: upgrade it to 2.12 or newer"
             )
@@ -164,12 +164,15 @@ class RecordBucket:
             return await self._js.get_message(self._stream, subject=self._prefix + pattern, sequence=sequence + 1)
 
     async def poll(self, node: str, key: str, value: bytes) -> bytes:
-        """Send the heartbeat of `key` to the node with the key `node` without storing it, and return its reply."""
+        """Send this node's heartbeat `value` directly to a node, without storing it, and return the reply.
+
+        `node` is the recipient's `node_key`, and `key` is the sender's.
+        """
         subject = f"unibus.poll.{self._name}.{node}.{key}"
         return (await self._client.request(subject, value, timeout=REQUEST_TIMEOUT)).data
 
     async def answer_polls(self, node: str, answer: Callable[[str, bytes], bytes]) -> None:
-        """Reply to each poll of the node with the key `node`. `answer` receives the sender's key and heartbeat."""
+        """Reply to polls sent to `node`, this node's `node_key`. `answer` receives the sender's key and heartbeat."""
         prefix = f"unibus.poll.{self._name}.{node}."
 
         async def on_poll(msg: Msg) -> None:

@@ -80,8 +80,8 @@ class KvStore:
             replicas: Replica count for a new bucket.
             log: The logger.
             clock: Returns Unix seconds.
-            heartbeat: Returns the payload that this node sends every second.
-            lease: Seconds for which the replica counts as current after that was last proven.
+            heartbeat: Returns the payload of this node's heartbeat, which is sent every second.
+            lease: Seconds for which the replica counts as current after each successful poll or write.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
 

@@ -12,7 +12,7 @@ Integers are big endian, and every field is prefixed with its 4-byte length:
     fields = value, attachment count (4 bytes), name and value of each attachment and then each index update
 
 An index value is 0x01 followed by the data, or 0x00 for a deletion. Nodes ignore keys of other kinds, and stop
-replicating at an entry whose first byte is higher.
+replicating at an entry whose first byte, the format version, is above 0x01.
 """
 
 import hashlib
@@ -129,7 +129,7 @@ def unpack(log: str, position: int, data: bytes) -> tuple[Append, bytes]:
 
     Raises:
         DecodeError: The data is malformed.
-        NodeOutdatedError: Its version is newer.
+        NodeOutdatedError: The entry's format version is newer than this node supports.
     """
     if data and data[0] > _VERSION:
         raise NodeOutdatedError(

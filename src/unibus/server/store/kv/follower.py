@@ -27,7 +27,7 @@ MAX_QUEUED_BYTES = 64 * 1024 * 1024
 """Messages beyond this limit are dropped from the queue and fetched later."""
 _CONCURRENT_GAP_CHECKS = 64
 _MAX_BATCH = 512
-_REMEMBERED_MESSAGES = 4096  # a duplicate of an older one causes a needless resynchronization
+_REMEMBERED_MESSAGES = 4096  # a duplicate of an older message causes a needless resynchronization
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
 _RECORDS_LOST = (
@@ -35,7 +35,7 @@ _RECORDS_LOST = (
     "to continue without those records instead, move the node's data directory aside (on a single node, "
     "only replica.sqlite3) and repeat recent removals"
 )
-_POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
+_POLL_INTERVAL = 0.02  # seconds between polls of a lagging replica
 
 
 class AppliedEntry(NamedTuple):
@@ -98,7 +98,10 @@ class BucketFollower:
         self._wake = asyncio.Event()
 
     async def resume(self, replay_until: int) -> None:
-        """Continue after the replica's checkpoint, or look for missed entries up to `replay_until` if that is not 0.
+        """Continue after the local replica's checkpoint.
+
+        If `replay_until` is not 0, replay the stream from its start instead, to find entries that the local replica
+        missed up to that sequence.
 
         Raises:
             RecordsLostError: The stream no longer contains the checkpoint.
@@ -120,9 +123,10 @@ class BucketFollower:
         return checkpoint.sequence
 
     async def load_roster(self, until: int) -> None:
-        """Read the nodes that registered up to the sequence `until` from the leader. A replica might omit one.
+        """Load the nodes that registered up to the sequence `until`, from the leader: a replica might omit a node.
 
-        A node's newer heartbeat may have replaced that entry, so this reads on until the end, or until one repeats.
+        A node's newer heartbeat replaces its registration, so reading continues past `until`. Reading stops at the end
+        of the stream, or when a node appears for the second time after `until`.
         """
         messages: dict[str, StreamMessage] = {}
         sequence = 0
@@ -169,7 +173,7 @@ class BucketFollower:
                 await asyncio.sleep(_POLL_INTERVAL)
 
     async def _fetch(self) -> list[StreamMessage]:
-        """Fetch the next messages from any replica. A damaged one omits some, so the leader checks each gap."""
+        """Fetch the next messages from any replica. A damaged replica omits messages, so each gap is checked."""
         start = self._progress.applied
         messages = await self._bucket.fetch_after(start)
         if messages:  # the stream may have been rolled back, and have grown again, while this node was cut off

@@ -52,16 +52,16 @@ class StorageNats(Protocol):
         """Make one attempt to connect to the JetStream account. The client does not reconnect; the caller closes it.
 
         Raises:
-            StorageUnavailableError: The server is down or rejects the login.
+            StorageUnavailableError: nats-server is down or rejects the login.
         """
 
     @property
     def durable(self) -> bool:
-        """Whether it is known to sync writes to disk before it acknowledges them."""
+        """Whether nats-server is known to sync writes to disk before it acknowledges them."""
 
     @property
     def records_damaged(self) -> bool:
-        """Whether its replica of the bucket was found damaged and is not repaired yet."""
+        """Whether nats-server's replica of the bucket was found damaged and is not repaired yet."""
 
 
 class KvNode:
@@ -125,7 +125,7 @@ class KvNode:
         return self._now()
 
     async def send_heartbeat(self) -> int:
-        """Write a heartbeat and return its sequence. The lease is renewed once the replica applies it.
+        """Write this node's heartbeat and return its sequence. The lease is renewed once the replica applies it.
 
         Raises:
             StreamReplacedError: The stream's sequence went backwards.
@@ -168,7 +168,7 @@ class KvNode:
         await self.replica.close()
 
     async def remove_heartbeat(self) -> None:
-        """Remove this node's heartbeat. Call `close` first, so that no other follows."""
+        """Remove this node's heartbeat. Call `close` first, so that the node writes no further heartbeat."""
         client = await self.nats_server.connect()
         try:
             await RecordBucket(client, self._name, self._now).delete(self._key)
@@ -225,7 +225,7 @@ class KvNode:
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
         follower = BucketFollower(bucket, self.replica, self.progress, stream, self.roster, self.on_applied, self._log)
-        # Records that a damaged replica hid from this node may be anywhere before its checkpoint.
+        # If nats-server's replica was damaged, this node may have missed records anywhere before its checkpoint.
         replay = self._needs_replay and not self.nats_server.records_damaged
         await follower.resume(registered_at if replay else 0)
         wait_feed = await bucket.subscribe(follower.on_message)
@@ -267,7 +267,7 @@ class KvNode:
             await asyncio.sleep(started_at + HEARTBEAT_INTERVAL - self._now())
 
     async def _poll(self, bucket: RecordBucket, stream: str) -> bool:
-        """Send a heartbeat to every node, and return whether they and the leader all end where this replica does."""
+        """Poll every node, and return whether all nodes and the stream leader are at the local replica's sequence."""
         keys = [node_key(name) for name in self.roster.heartbeats()]
         heartbeat = self._heartbeat()
         applied = self.progress.applied

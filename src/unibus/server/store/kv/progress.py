@@ -2,8 +2,9 @@
 
 The read lease is the time for which the replica may serve reads without new proof that it is current. Writes are
 applied in order, so once a write that this node started at time T is applied locally, the replica has everything that
-was acknowledged before T. That renews the lease from T; an acknowledgement alone does not. So does a poll that
-started at T and found every node at this replica's position. Callers pass times in seconds from one monotonic clock.
+was acknowledged before T. Applying the write therefore renews the lease from T, but its acknowledgement alone does not.
+A poll that started at T also renews the lease, if it found every node at this replica's position. Callers pass times in
+seconds from one monotonic clock.
 """
 
 import asyncio

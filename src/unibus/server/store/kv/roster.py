@@ -1,8 +1,8 @@
 """The nodes that are registered in the bucket, and their latest heartbeats.
 
-Only the bucket adds and removes nodes. A heartbeat is either received, directly or as it is stored, or read from the
-bucket later. The age of one that was read is unknown: its timestamp comes from a leader whose clock may have been
-wrong. That timestamp is only ever displayed.
+Only messages in the bucket add and remove nodes. A node's heartbeat is either *received* as it is sent, through a poll
+or the bucket's republished messages, or *read* from the bucket later. A heartbeat that was read has an unknown age,
+because its timestamp comes from a leader whose clock may have been wrong. That timestamp is only ever displayed.
 """
 
 from collections.abc import Callable, Collection
@@ -12,15 +12,15 @@ from unibus.server.store.jetstream import StreamMessage
 from unibus.server.store.kv.entry import parse_node_key
 
 LINK_TIMEOUT = 5.0
-"""Seconds without a direct heartbeat after which a link counts as broken. nats-server closes a silent route in 20."""
+"""Seconds without a node's poll after which its route counts as broken. nats-server itself waits for 20 s."""
 
 
 class LatestHeartbeat(NamedTuple):
     """A node's latest heartbeat.
 
     Attributes:
-        timestamp: When it was received, in Unix seconds on this node's clock; otherwise when it was stored.
-        received: False if the node has not been heard from since this one started.
+        timestamp: In Unix seconds: when the heartbeat was received, or if `received` is False, when it was stored.
+        received: False if this node has received no heartbeat from the node since starting.
     """
 
     value: bytes
@@ -53,7 +53,8 @@ class Roster:
     def seen_within(self, seconds: float) -> list[str]:
         """Return the nodes that may have sent a heartbeat in the last `seconds`.
 
-        They are counted back from the newest heartbeat, because none is seen while this node is suspended.
+        The seconds are counted back from the newest heartbeat, because no heartbeat is seen while this node is
+        suspended.
         """
         since = max(self._seen_at.values(), default=0.0) - seconds
         return sorted(name for name in self._stored if self._seen_at[name] >= since)
@@ -69,7 +70,7 @@ class Roster:
         return tuple(sorted(name for name, at in self._direct_at.items() if at > since))
 
     def load(self, messages: Collection[StreamMessage]) -> None:
-        """Replace the list with the bucket's. Received heartbeats are kept."""
+        """Replace the list of nodes with the nodes in the bucket's `messages`. Received heartbeats are kept."""
         self._stored.clear()
         self._loaded_at = self._now()
         for message in messages:

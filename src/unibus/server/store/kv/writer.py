@@ -59,7 +59,7 @@ class KvWriter:
             return await self._confirm(sequence, started_at)
 
     async def sync(self) -> None:
-        """Write a heartbeat and wait until it is readable, and with it every earlier write."""
+        """Write this node's heartbeat, and wait until the heartbeat and every earlier write are readable."""
         async with cluster_request("this node did not catch up with the cluster in time: try again"):
             await self._node.sync()
 
@@ -151,7 +151,7 @@ def check_appends(appends: Sequence[Append]) -> None:
 
 @contextlib.asynccontextmanager
 async def cluster_request(message: str) -> AsyncIterator[None]:
-    """Apply a timeout, and translate it and connection errors to `StorageUnavailableError(message)`."""
+    """Apply a timeout, and translate timeouts and connection errors to `StorageUnavailableError(message)`."""
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT):
             yield

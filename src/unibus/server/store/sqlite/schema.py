@@ -24,7 +24,10 @@ FIRST_VERSION = 2
 """The schema version that the first migration creates. Older files are not supported."""
 
 UNDO_SUFFIX = ".undo"
-"""Names a link to the copy from before a migration. It exists only while the store has no write that the copy lacks."""
+"""The suffix of a symbolic link to the backup taken before a migration.
+
+While the link exists, the migration can be undone. The daemon removes the link before it acknowledges a write.
+"""
 
 SchemaMigration = tuple[str, ...]
 
@@ -106,7 +109,7 @@ def backup_path(path: Path, version: int) -> Path:
 async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[SchemaMigration] = MIGRATIONS) -> None:
     """Apply pending migrations in one transaction, after copying an existing store to `backup_path`.
 
-    `db` has `path` open in autocommit mode. `migrations` lists all of them, oldest first.
+    `db` has `path` open in autocommit mode. `migrations` includes those already applied, oldest first.
 
     Raises:
         StartupError: The file is not a supported store, or the migrated data is inconsistent.

@@ -24,7 +24,10 @@ class _Group:
 
 
 class IndexTotals:
-    """The groups that were read so far. Only the writer's thread loads and updates them, so no commit is missed."""
+    """Caches the totals of the groups read so far. A group is the entries whose names match up to the last slash.
+
+    Only the writer's thread loads and updates the groups, so no commit is missed.
+    """
 
     def __init__(self) -> None:
         self._groups: dict[str, _Group] = {}
@@ -40,7 +43,7 @@ class IndexTotals:
         start = prefix.encode()
         for name, value in db.execute(_SELECT_GROUP, (start, start + b"\xff")).fetchall():
             group.update(name.decode(), value)
-        if group.amounts:  # or a stranger could fill the memory with the groups of invented users
+        if group.amounts:  # caching empty groups would let a stranger fill the memory by inventing users
             self._groups[prefix] = group
         return group.total
 

@@ -22,7 +22,7 @@ MAX_ERASED_CHUNKS = 32
 """Limited because nats-server writes a new copy of a whole block file for each message that it overwrites."""
 _BLOCK_FILE_BYTES = 8 << 20
 _MAX_CONCURRENT_BATCHES = 4
-"""Per node. nats-server allows 50 per stream and keeps an incomplete batch for 10 s."""
+"""Atomic batches in flight per node. nats-server allows 50 per stream and keeps an incomplete batch for 10 s."""
 
 
 class WriteConflictError(Exception):
@@ -96,8 +96,8 @@ class BlobBucket:
             return await js.purge(self._stream, subject, before=0 if max_sequence is None else max_sequence + 1)
 
     async def delete(self, sequence: int, *, erase: bool = False) -> bool:
-        """Delete one message if it exists, and return whether this did. `erase` also overwrites it, if space allows."""
-        erase = erase and self._has_space(_BLOCK_FILE_BYTES)  # running out would stop JetStream
+        """Delete one message and return whether it was deleted. `erase` also overwrites it, if space allows."""
+        erase = erase and self._has_space(_BLOCK_FILE_BYTES)  # a full disk would stop JetStream
         async with self._jetstream() as js:
             return await js.delete_message(self._stream, sequence, erase=erase)
 
@@ -120,13 +120,14 @@ class BlobBucket:
         return listing
 
     async def write_barrier(self) -> int:
-        """Write a marker and return its sequence. A leader that has it has all earlier acknowledged writes."""
+        """Write a marker and return its sequence. A leader with the marker has all earlier acknowledged writes."""
         return await self.write(BucketWrite(self._subjects.barrier, b"", rollup=True))
 
     async def last_sequence(self) -> int:
-        """Return a sequence that follows this node's writes, and most likely all others.
+        """Return a sequence that covers all of this node's writes, and most likely the other nodes' writes too.
 
-        It writes a barrier only at first, and if the leader is behind what this node has seen.
+        A barrier is written only if this node has seen no sequence yet, or the leader is behind a sequence that this
+        node has seen.
         """
         newest = self._newest
         async with self._jetstream() as js:
@@ -145,7 +146,7 @@ class BlobBucket:
                 async for message in js.direct_get(self._stream, query):
                     messages.append(message)
         except StorageUnavailableError:
-            if not messages:  # otherwise the caller requests the rest, possibly from another server
+            if not messages:  # otherwise the caller requests the rest, possibly from another replica
                 raise
         return messages
 

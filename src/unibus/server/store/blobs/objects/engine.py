@@ -188,7 +188,7 @@ class ObjectBlobStore:
 
     async def _send(self, state: UploadState, fence: int, batch: bytes) -> UploadState:
         if self._is_full():  # the upload can resume once space is freed
-            # A file that has filled the store itself would do so again, so that error is not a temporary one.
+            # If this upload filled the store, a retry would fill it again, so raise an error that is not retried.
             error = QuotaExceededError if state.upload.received else StorageUnavailableError
             raise error("the bus has no disk space for blobs: free some space and try again")
         upload = state.upload

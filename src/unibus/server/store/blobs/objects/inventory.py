@@ -1,8 +1,8 @@
 """Lists the blob bucket and deletes data orphaned by a crash.
 
-A partitioned leader or a freshly started server may omit acknowledged writes. The scan therefore first writes a
-barrier, which needs a quorum, and accepts only listings that include it. A listed message counts as deleted only if a
-later listing agrees.
+A partitioned leader or a freshly started nats-server may omit acknowledged writes. The scan therefore first writes a
+barrier, which needs a quorum, and accepts only listings that include the barrier. A listed message that cannot be
+fetched counts as deleted only if a later listing omits it.
 """
 
 from collections.abc import Awaitable, Callable, Collection

@@ -136,7 +136,7 @@ class UploadState:
     last_sequence: int = 0
     seek_index: SeekIndex = ()
     unknown: Mapping[object, object] = field(default_factory=dict)
-    """Members that a newer unibus added. They are written back unchanged."""
+    """JSON fields that a newer unibus added. They are written back unchanged."""
 
     @property
     def live(self) -> bool:

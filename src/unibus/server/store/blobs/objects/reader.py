@@ -1,6 +1,6 @@
 """Reads chunks in order from replicas that may lag, restart or fail.
 
-At most two batches are in memory: one being yielded and one being prefetched. Readers create no server-side state, and
+At most two batches are in memory: one being yielded and one being prefetched. Readers create no consumers, and
 every chunk's offset is checked.
 """
 
@@ -73,7 +73,7 @@ async def _await_batch(
 
 
 async def _wait_for_more(exists: Callable[[], Awaitable[bool]]) -> None:
-    with contextlib.suppress(StorageUnavailableError):  # a server without a leader may still have chunks
+    with contextlib.suppress(StorageUnavailableError):  # a replica without a leader may still have chunks
         if not await exists():
             raise NotFoundError("the blob was deleted during the download")
     await asyncio.sleep(_RETRY_INTERVAL)

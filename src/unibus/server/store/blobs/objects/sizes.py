@@ -30,7 +30,7 @@ class SizeCache:
         """Refresh the cache and return the size of every upload and blob."""
         async with self._lock:
             barrier = await self._bucket.last_sequence()
-            # Uploads first, so that one that finishes meanwhile appears in at least one listing.
+            # Uploads first, so that an upload that finishes meanwhile appears in at least one listing.
             uploads = await self._refresh_kind("U", barrier)
             return uploads | await self._refresh_kind("M", barrier)
 

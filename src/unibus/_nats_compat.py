@@ -32,8 +32,10 @@ MAX_LINE_BYTES = 2**17
 MAX_MESSAGE_BYTES = 64 * 2**20
 """Limit for a message including headers: the highest `max_payload` that nats-server supports."""
 CLOSE_TIMEOUT = 2.0
-_MAX_HEADERS, _MAX_HEADER_BYTES = 32, 8192
-"""Headers beyond these limits are ignored. Neither nats-server nor a legitimate client sends that many."""
+_MAX_HEADERS = 32
+"""Header lines beyond this number are ignored: neither nats-server nor a legitimate client sends so many."""
+_MAX_HEADER_BYTES = 8192
+"""A message's headers are truncated to this size."""
 _HEADER_VERSION = b"NATS/1.0"
 _REQUIRED_NAMES = (
     *("_auth_configured", "_connect_to_server", "_pings_outstanding", "_ps", "_public_nkey", "_transport"),
@@ -83,7 +85,8 @@ class StrictParser(Parser):
                 if len(buffer) < size + 2:
                     return
                 with memoryview(buffer) as view:  # avoids a second copy
-                    raw_headers, payload = bytes(view[:header_size]), bytes(view[header_size:size])
+                    raw_headers = bytes(view[:header_size])
+                    payload = bytes(view[header_size:size])
                 del buffer[: size + 2]
                 self._pending_message = None
                 if self._keep_order and sid != self._last_sid:
@@ -263,7 +266,8 @@ class HardenedClient(Nats):
 
     async def _connect_to_server(self, s: Srv) -> None:
         # Since 2.17, nats-py's own method replaces the transport.
-        s.last_attempt, self._transport = time.monotonic(), self._chosen_transport
+        s.last_attempt = time.monotonic()
+        self._transport = self._chosen_transport
         await self._transport.connect(s.uri, DEFAULT_BUFFER_SIZE, self.options["connect_timeout"])
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:

@@ -57,10 +57,8 @@ class BlobDownload:
         file_size = os.fstat(self._file.fileno()).st_size
         complete_chunks = min(file_size, max(0, self._blob.size - 1)) // CHUNK_BYTES
         self._file.truncate(complete_chunks * CHUNK_BYTES)
-        encryptor, ciphertext = (
-            BlobEncryptor(key_of(self._blob)),
-            memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES)),
-        )
+        encryptor = BlobEncryptor(key_of(self._blob))
+        ciphertext = memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES))
         for number in range(complete_chunks):
             plaintext = self._file.read(CHUNK_BYTES)
             size = encryptor.encrypt_chunk(number, plaintext, ciphertext, last=False)
@@ -113,7 +111,8 @@ class BlobDownload:
         try:
             while view:
                 written = self._file.write(view)
-                view, self._written = view[written:], self._written + written
+                view = view[written:]
+                self._written += written
         except OSError as error:
             raise InvalidInputError(f"cannot write the blob: {describe_os_error(error)}") from error
 
@@ -174,7 +173,9 @@ async def _receive(api: ControlApi, room: str, blob: Blob, download: BlobDownloa
             if not api.is_resumable(error):
                 raise
             if download.position > last_position:
-                progressed_at, last_position, backoff = loop.time(), download.position, backoff_delays()
+                progressed_at = loop.time()
+                last_position = download.position
+                backoff = backoff_delays()
             if loop.time() - progressed_at > STALL_TIMEOUT:
                 raise
             await asyncio.sleep(next(backoff))

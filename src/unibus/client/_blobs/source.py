@@ -125,13 +125,14 @@ def spooled_source(stream: BinaryIO, key: bytes) -> Iterator[PartSource]:
     encryptor = BlobEncryptor(key)
     buffer = memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES))
     with tempfile.TemporaryFile() as spool:
-        size = number = 0
+        size = 0
+        number = 0
         plaintext = _read_chunk(stream)
         while True:
             next_chunk = _read_chunk(stream)
             spool.write(buffer[: encryptor.encrypt_chunk(number, plaintext, buffer, last=not next_chunk)])
-            size = size + len(plaintext)
-            number = number + 1
+            size += len(plaintext)
+            number += 1
             if not next_chunk:
                 break
             plaintext = next_chunk

@@ -70,7 +70,9 @@ class BlobUploader:
                 backoff = backoff_delays()
             try:
                 async for part_end in self._send_from(offset):
-                    progressed_at, acked_offset, backoff = loop.time(), part_end, backoff_delays()
+                    progressed_at = loop.time()
+                    acked_offset = part_end
+                    backoff = backoff_delays()
             except UnibusError as error:
                 if not self._prepare_retry(error) or loop.time() - progressed_at > self._stall_timeout:
                     raise
@@ -146,7 +148,7 @@ class BlobUploader:
             async with self._api.stream(
                 "PATCH", target, bytes(data[:SLICE_SIZE]), _BINARY_HEADERS, timeout=PART_TIMEOUT
             ):
-                offset = offset + SLICE_SIZE
+                offset += SLICE_SIZE
                 data = data[SLICE_SIZE:]
         target = self._path % {"offset": str(offset), "prefix_digest": part.running_hash}
         body = PrehashedBody(data, lambda: resolve_future(body_sent, None))

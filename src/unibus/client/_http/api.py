@@ -114,7 +114,8 @@ class ControlApi:
     async def signing_with(self, key: SigningKey) -> AsyncIterator["ControlApi"]:
         """Open another session with the same nodes, whose requests `key` signs."""
         api = ControlApi(str(self.url), key, time.time, self.timeout, self.tls)
-        api.nodes, api.bus = self.nodes, self.bus
+        api.nodes = self.nodes
+        api.bus = self.bus
         await api.open()
         try:
             yield api

@@ -88,7 +88,8 @@ class RetryState:
         self._round_errors[node] = error
         if len(self._round_errors) < len(self._nodes):
             return 0.0
-        failures, self._round_errors = self._round_errors.values(), {}
+        failures = self._round_errors.values()
+        self._round_errors = {}
         self.timeout_factor *= 2
         if all(classify_failure(failure) is FailureKind.NODE_FAULT for failure in failures):
             return None

@@ -216,7 +216,8 @@ class SignedSession:
                 )
             data: BytesIO | AsyncGenerator[memoryview, None] | None = BytesIO(body) if body else None
             if prehashed is not None:
-                data, request_headers["Content-Length"] = _slices(prehashed), str(len(prehashed.data))
+                data = _slices(prehashed)
+                request_headers["Content-Length"] = str(len(prehashed.data))
             request_timeout = session.timeout if timeout is None else timeout
             result = await session.request(
                 method,

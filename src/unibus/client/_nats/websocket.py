@@ -84,7 +84,8 @@ class WebSocketTransport(Transport):
 
     async def read(self, buffer_size: int = 0) -> bytes:  # noqa: ARG002 - nats-py's signature
         """Return the next data, or raise `ConnectionResetError` at the end."""
-        data, self._unread = bytearray(self._unread), b""
+        data = bytearray(self._unread)
+        self._unread = b""
         try:
             if not data:
                 # Not `recv`: in websockets 15 it keeps every fragment, and empty ones never reach the size limit.

@@ -93,7 +93,8 @@ class ReadCursor:
         """
         losses = []
         if rolled_back := reply.stored_at is not None and self.checkpoint.sequence > 0:
-            self._since, self.checkpoint = Position(reply.start + 1, -1), self.checkpoint.roll_back()
+            self._since = Position(reply.start + 1, -1)
+            self.checkpoint = self.checkpoint.roll_back()
             self._end = None
             self._last_discontinuity = 0
             losses.append((reply.start + 1, ROLLED_BACK))

@@ -114,11 +114,9 @@ class FrameDecryptor:
 
     async def catch_up(self, content: FrameContent, received_at: float | None = None) -> None:
         """Sync the logs up to the heads that a frame refers to."""
-        replica, room_sequence, directory_sequence = (
-            self._replica,
-            content.room_head.sequence,
-            content.directory_head.sequence,
-        )
+        replica = self._replica
+        room_sequence = content.room_head.sequence
+        directory_sequence = content.directory_head.sequence
         await replica.sync_until(DIRECTORY, lambda: directory_sequence <= replica.directory.head.sequence, received_at)
         await replica.sync_until(
             room_log(self._room), lambda: room_sequence <= replica.rooms[self._room].head.sequence, received_at

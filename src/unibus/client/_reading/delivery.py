@@ -82,9 +82,8 @@ class DeliveryState:
     def _handle_status(self, reply: str, headers: Mapping[str, str]) -> DeliveryAction:
         if headers["Status"] != "100":
             return Reopen()
-        delivered, sequence = (
-            _parse_number(headers.get(name, "")) for name in ("Nats-Last-Consumer", "Nats-Last-Stream")
-        )
+        delivered = _parse_number(headers.get("Nats-Last-Consumer", ""))
+        sequence = _parse_number(headers.get("Nats-Last-Stream", ""))
         if delivered is not None and delivered > self._consumer_sequence:
             return Reopen()
         if subject := reply or headers.get("Nats-Consumer-Stalled", ""):

@@ -104,5 +104,6 @@ class Inbox:
     def _poll_activity(self) -> bool:
         """Return whether any data arrived since the previous call."""
         partial_bytes = 0 if self._get_partial_bytes is None else self._get_partial_bytes()
-        previous, self._last_activity = self._last_activity, (self._put_count, partial_bytes)
+        previous = self._last_activity
+        self._last_activity = (self._put_count, partial_bytes)
         return self._last_activity != previous

@@ -349,7 +349,8 @@ class RoomReader:
             self._report_missing(frame, sender, envelope, gap)
         try:
             self._decryptor.accept(envelope, content, frame.sequence)
-            handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
+            handle = self._replica.directory.handle_of(sender)
+            sent_at = from_unix_ms(content.sent_at)
             self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
             size = len(content.messages)
             room_head = content.room_head.sequence

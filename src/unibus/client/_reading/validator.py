@@ -139,10 +139,8 @@ class FrameValidator:
         Idleness is measured locally, because the server could always claim that more frames are pending.
         """
         if self._pending_heads is None:
-            current, enforced = (
-                (room.head.sequence, directory.last_revocation),
-                self._enforced_heads(self._last_sequence + 1),
-            )
+            current = (room.head.sequence, directory.last_revocation)
+            enforced = self._enforced_heads(self._last_sequence + 1)
             if current[0] > enforced[0] or current[1] > enforced[1]:
                 self._pending_heads = IDLE_GRACE_PERIOD, current
             return False
@@ -249,14 +247,16 @@ class FrameValidator:
             self._pending_heads = None
 
     def _raise_floors(self, room: int, directory: int) -> None:
-        self._room_floor, self._directory_floor = max(self._room_floor, room), max(self._directory_floor, directory)
+        self._room_floor = max(self._room_floor, room)
+        self._directory_floor = max(self._directory_floor, directory)
 
     def _key_is_exposed(self, room: VerifiedRoom, directory: Directory, content: FrameContent) -> bool:
         """Return whether a former member or revoked device holds the room key, as of the frame's heads."""
         # Keyed on our heads. Keyed on the frame's, a sender could force a recomputation for every frame.
         cache_key = (room.head.sequence, directory.last_revocation)
         if self._revocations_key != cache_key:
-            self._revocations_key, self._revocations = cache_key, room.holder_revocations(directory)
+            self._revocations = room.holder_revocations(directory)
+            self._revocations_key = cache_key
         room_sequence = content.room_head.sequence
         index = bisect_right(self._revocations, room_sequence, key=itemgetter(0))
         revocation = self._revocations[index - 1][1] if index else None

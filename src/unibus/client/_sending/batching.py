@@ -54,7 +54,9 @@ class MessageGroup:
         self.future = future
         self.queued_at = inf
         self.frame_id = ""
-        self.offset = self.size = self.unawaited = 0
+        self.offset = 0
+        self.size = 0
+        self.unawaited = 0
 
 
 class Batch:
@@ -194,8 +196,8 @@ class Batcher:
         count = len(groups[0].messages)
         while self._groups:
             group = self._groups[0]
-            size = size + group.size
-            count = count + len(group.messages)
+            size += group.size
+            count += len(group.messages)
             if size > max_bytes or count > MAX_MESSAGES_PER_FRAME or group.hidden is not groups[0].hidden:
                 break
             groups.append(self._groups.popleft())

@@ -146,7 +146,8 @@ class Outbox:
 
     async def close(self) -> None:
         """Stop sending and fail all pending messages. Idempotent."""
-        was_open, self._closed = not self._closed, True
+        was_open = not self._closed
+        self._closed = True
         await cancel_tasks(self._task, self._watcher)
         self._timers.stop()
         self.fail(BrokerUnavailableError(CLOSED_MESSAGE))
@@ -166,7 +167,8 @@ class Outbox:
             self._wake.clear()
             try:
                 await self._send_queued()
-                self._transient_error, backoff = None, backoff_delays()
+                self._transient_error = None
+                backoff = backoff_delays()
             except UnibusError as error:
                 # A `BrokerUnavailableError` comes from a wait that has already timed out.
                 retry = isinstance(error, UnavailableError) and not isinstance(error, BrokerUnavailableError)
@@ -249,7 +251,9 @@ class Outbox:
         self._wake.set()
 
     async def _publish(self, in_flight: _InFlight, connection: BrokerConnection) -> None:
-        in_flight.due, in_flight.sent_at, in_flight.rejection = False, self._timers.time(), None
+        in_flight.due = False
+        in_flight.sent_at = self._timers.time()
+        in_flight.rejection = None
         in_flight.open_attempts += 1
         reply = f"{connection.inbox}.{self._room}.{in_flight.id}"
         try:

@@ -62,7 +62,8 @@ class SenderSession:
     def __init__(self, epoch: int, max_bytes: int) -> None:
         self.epoch = epoch
         self.id = secrets.token_bytes(16)
-        self.counter = self.bytes = 0
+        self.counter = 0
+        self.bytes = 0
         self._max_bytes = max_bytes
 
     @property
@@ -143,7 +144,8 @@ class FrameSealer:
 
     def reset_session(self) -> None:
         """Start a new session with the next frame, because a frame of this one may not have been stored."""
-        self._session = self._seal = None
+        self._session = None
+        self._seal = None
 
     def _build_seal(self, key: bytes, heads: tuple[Head, Head]) -> SealFunction:
         state = self._room.state

@@ -32,6 +32,7 @@ MAX_LINE_BYTES = 2**17
 MAX_MESSAGE_BYTES = 64 * 2**20
 """Limit for a message including headers: the highest `max_payload` that nats-server supports."""
 CLOSE_TIMEOUT = 2.0
+_RECONNECT_DELAY = 0.2  # seconds
 _MAX_HEADERS = 32
 """Header lines beyond this number are ignored: neither nats-server nor a legitimate client sends so many."""
 _MAX_HEADER_BYTES = 8192
@@ -199,7 +200,9 @@ class _SocketTransport(TcpTransport):
 
 
 class HardenedClient(Nats):
-    """A hardened nats-py client that never reconnects. For a WebSocket, call `use_transport` before `connect`.
+    """A hardened nats-py client that reconnects only after a call to `enable_reconnect`.
+
+    For a WebSocket, call `use_transport` before `connect`.
 
     Args:
         nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
@@ -226,7 +229,7 @@ class HardenedClient(Nats):
         self.use_transport(self._socket)
 
     async def connect(self, *args: Any, **options: Any) -> None:
-        """Connect like nats-py, but report a malformed handshake as a `nats.errors.Error`."""
+        """Connect like nats-py, but with `allow_reconnect` off. A malformed handshake raises `nats.errors.Error`."""
         try:
             await super().connect(*args, **{**options, "allow_reconnect": False})
         except OSError:
@@ -237,6 +240,12 @@ class HardenedClient(Nats):
         if not self.is_connected:
             await close(self)
             raise TimeoutError("nats: the server did not confirm the login in time")
+
+    def enable_reconnect(self) -> None:
+        """Reconnect whenever the connection breaks, with unlimited attempts. Call this after `connect`."""
+        self.options["allow_reconnect"] = True
+        self.options["max_reconnect_attempts"] = -1
+        self.options["reconnect_time_wait"] = _RECONNECT_DELAY
 
     async def flush(self, timeout: int = DEFAULT_FLUSH_TIMEOUT) -> None:
         """Wait until the server has processed every earlier subscription and message.

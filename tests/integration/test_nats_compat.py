@@ -338,7 +338,7 @@ async def test_close_at_the_start_of_a_reconnect_is_not_cancelled() -> None:
     peer, client = ScriptedServer([b"NONSENSE\r\n"]), HardenedClient()
     async with asyncio.timeout(20), await asyncio.start_server(peer.serve, "127.0.0.1", 0) as server:
         await client.connect(f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        client.options["allow_reconnect"] = True
+        client.enable_reconnect()
         await client.subscribe("a")
         while not client.is_reconnecting:  # noqa: ASYNC110 - the callback for this comes too late
             await asyncio.sleep(0)

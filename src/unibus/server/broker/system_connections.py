@@ -34,8 +34,6 @@ SYSTEM_TIMEOUT = 2.0
 _PING_INTERVAL = 5
 _RETRY_INTERVAL = 0.01
 _HANDSHAKE_RETRIES = 2
-_RECONNECT_OPTIONS = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
-"""Options that make nats-py reconnect, set after the first connect."""
 _MAX_CONCURRENT_KICKS = 32
 _MAX_ERRORS_PER_HOUR = 60
 """Errors that are logged per hour for each connection. Limited because members can provoke connection errors."""
@@ -92,7 +90,7 @@ class SystemConnections:
                 await nats_compat.close(client)
             raise BrokerUnavailableError(f"the daemon cannot log in to nats-server ({error}){hint}") from error
         (core, auth, system), closed = zip(*connections, strict=True)
-        auth.options |= _RECONNECT_OPTIONS
+        auth.enable_reconnect()
         return cls(core, auth, system, lost, closed)
 
     async def close(self) -> None:
@@ -205,7 +203,7 @@ async def connect_ingest(
         client, _ = await _connect(address, keys.ingest, asyncio.get_running_loop().create_future(), log, tls)
     except (OSError, TimeoutError, nats.errors.Error) as error:
         raise BrokerUnavailableError(f"the ingest service cannot log in to nats-server: {error}") from error
-    client.options |= _RECONNECT_OPTIONS
+    client.enable_reconnect()
     return client
 
 

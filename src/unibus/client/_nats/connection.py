@@ -196,7 +196,7 @@ class BrokerConnection:
             await cancel_tasks(task, close_waiter)
 
     async def flush(self, timeout: int) -> None:
-        """Wait until the broker has received everything published so far."""
+        """Wait until nats-server has processed every earlier subscription and published message."""
         await self.run_until_closed(self.nats.flush(timeout))
 
     async def wait_writable(self, timeout: int) -> None:
@@ -210,10 +210,6 @@ class BrokerConnection:
         await asyncio.sleep(0)  # nats-py writes from its own task
         while self.nats.pending_data_size > MAX_BUFFERED_BYTES:
             await self.flush(timeout)
-
-    async def flush_subscriptions(self) -> None:
-        """Wait until the broker has registered all subscriptions."""
-        await self.flush(CONNECT_TIMEOUT)
 
     def record_reply(self) -> None:
         """Record that a request got a reply."""
@@ -287,7 +283,7 @@ async def open_connection(
             tls_handshake_first=tls is not None,
         )
         await nats.listen(events(login.user), on_event)
-        await connection.flush_subscriptions()  # no announcement is missed from here on
+        await connection.flush(CONNECT_TIMEOUT)  # no announcement is missed from here on
     except BaseException as error:
         await nats.shutdown()
         if isinstance(error, ssl.SSLCertVerificationError):

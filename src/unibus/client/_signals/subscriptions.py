@@ -16,7 +16,7 @@ from nats.errors import Error as NatsError
 from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
-from unibus.client._nats.connection import BrokerConnection
+from unibus.client._nats.connection import CONNECT_TIMEOUT, BrokerConnection
 from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.rules import MAX_SIGNAL_FRAME_BYTES
 from unibus.crypto.encoding import b64u
@@ -144,7 +144,7 @@ class SignalSubscriptions:
         ]
         subscriptions.append(await nats.listen(f"{self.reply_prefix}.*", self._on_status))
         try:
-            await connection.flush_subscriptions()
+            await connection.flush(CONNECT_TIMEOUT)
             yield
         finally:
             for subscription in subscriptions:

@@ -11,6 +11,7 @@ import pytest
 from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, directory_of
+from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.errors import NotFoundError
 from unibus.model.bodies import UserRevoke
 from unibus.model.subjects import events
@@ -77,8 +78,8 @@ async def test_off_neither_sends_nor_trusts_announced_records(node: RunningBus) 
         forged = {"log": change.log, "record": change.record.decode()}
         await attacker.nats.publish(events(ada.user_id), json.dumps(forged).encode())
         subscription = await attacker.nats.subscribe(events(ada.user_id))
-        await attacker.flush_subscriptions()
-        await victim.flush_subscriptions()
+        await attacker.flush(CONNECT_TIMEOUT)
+        await victim.flush(CONNECT_TIMEOUT)
         await asyncio.gather(*context_of(ada).follower.tasks.values())
         assert directory_of(ada).by_handle("fork") is None
         await ada.create_room("secret plans")

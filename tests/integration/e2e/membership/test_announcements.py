@@ -7,6 +7,7 @@ from tests.support.builders import identity
 from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.internals import context_of, directory_of, state_of
 from tests.support.polling import eventually
+from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.model.bodies import LogNote
 from unibus.model.subjects import events
 
@@ -39,9 +40,9 @@ async def test_large_record_is_not_inlined(endpoint: BusEndpoint) -> None:
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         connection = await context_of(bob).connections.acquire()
         subscription = await connection.nats.subscribe(events(bob.user_id))
-        await connection.flush_subscriptions()
+        await connection.flush(CONNECT_TIMEOUT)
         await context_of(ada).writer.append_directory(lambda: LogNote(name="large", data="A" * 8192))
         assert not json.loads((await subscription.next_msg(TIMEOUT)).data).get("record")
-        await connection.flush_subscriptions()
+        await connection.flush(CONNECT_TIMEOUT)
         await asyncio.gather(*context_of(bob).follower.tasks.values())
         assert directory_of(bob).head == directory_of(ada).head

@@ -9,6 +9,7 @@ import pytest
 from tests.support.builders import identity, seal_chunks
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, new_sealer
+from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.client._sending.sealer import SenderSession
 from unibus.crypto.blobs import CHUNK_BYTES, MAX_CHUNKS, chunk_count
 from unibus.crypto.frames import (
@@ -55,7 +56,7 @@ async def test_forks_and_threads_cannot_reuse_nonces(endpoint: BusEndpoint) -> N
         frames = list[bytes]()
         connection = await context_of(bob).connections.acquire((await bob.room(room.id)).id)
         await connection.nats.listen(room_signals(room.id), lambda msg: frames.append(msg.data))
-        await connection.flush_subscriptions()
+        await connection.flush(CONNECT_TIMEOUT)
         await room.signal("before")
         child = os.fork()
         if child == 0:

@@ -279,7 +279,11 @@ class HardenedClient(Nats):
         self._transport = self._chosen_transport
         await self._transport.connect(s.uri, DEFAULT_BUFFER_SIZE, self.options["connect_timeout"])
 
-    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+    async def _process_info(
+        self,
+        info: dict[str, Any],
+        initial_connection: bool = False,  # noqa: FBT001, FBT002 - nats-py's signature
+    ) -> None:
         if self._transport is not self._chosen_transport or self._ps is not self._parser:  # before the login is sent
             raise _unsupported("it replaced the transport or the parser")
         # Disable server discovery. nats-py compares every advertised address with all earlier ones, so a few hostile

@@ -88,7 +88,7 @@ async def test_conflicting_manifest_blocks_sending_only_from_owner(
         room = await client.room(room_id)
         assert await room.blobs(on_rejected=lambda _: None) == []
         with pytest.raises(LogRolledBackError) if blocks_sending else nullcontext():
-            await new_sealer(client, room).prepare(False)
+            await new_sealer(client, room).prepare()
 
 
 async def test_owner_manifest_with_forked_key_blocks_sending(server: FakeControlPlane, room_id: str) -> None:
@@ -102,7 +102,7 @@ async def test_owner_manifest_with_forked_key_blocks_sending(server: FakeControl
         assert await room.blobs(on_rejected=rejections.append) == []
         assert [type(rejection.error) for rejection in rejections] == [EpochHiddenError]
         with pytest.raises(EpochHiddenError):
-            await new_sealer(client, room).prepare(False)
+            await new_sealer(client, room).prepare()
 
 
 async def test_endless_empty_pages_are_rejected(server: FakeControlPlane, room_id: str) -> None:

@@ -229,7 +229,7 @@ async def test_detects_missing_and_reordered_frames(client: JsClient, tmp_path: 
         await join(client, ada, jay)
         room = await ada.create_room("ops")
         await room.add("jay")
-        seal = await new_sealer(ada, room).prepare(False)
+        seal = await new_sealer(ada, room).prepare()
         frames = [seal([f"m{number}".encode()]).data for number in range(7)]
         for number in (0, 2, 1, 4, 3, 6, 2):
             await inject_frame(endpoint.node, room.id, ada.user_id, frames[number])

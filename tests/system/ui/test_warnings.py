@@ -46,13 +46,13 @@ async def test_withheld_message_and_fork(open_page: OpenPage, tmp_path: Path) ->
     async with run_bus(tmp_path / "fork") as bus, bus.connect_as("ada") as ada:
         room = await ada.room("ops")
         await room.set_topic("what ada is shown")
-        forked = (await new_sealer(ada, room).prepare(False))([b"from the other history"]).data
+        forked = (await new_sealer(ada, room).prepare())([b"from the other history"]).data
 
     async with run_bus(tmp_path / "data") as bus, bus.connect_as("ada") as ada:
         room = await ada.room("ops")
         await room.set_topic("what bob is shown")
         page = await open_page(account_of("bob", bus.url, tmp_path))
-        seal = await new_sealer(ada, room).prepare(False)
+        seal = await new_sealer(ada, room).prepare()
         first, _withheld, third = (seal([text]).data for text in (b"first", b"second", b"third"))
         for frame in (first, third):
             await inject_frame(bus.node, room.id, ada.user_id, frame)

@@ -164,7 +164,7 @@ class Queue:
                 if (reply := await call_with_timeout(handler(message), handler_timeout)) is not None:
                     await self._reply(message, reply)
 
-        await self._log.session.sealer.prepare(False)  # checks write access
+        await self._log.session.sealer.require_writable()
         open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
         state = await open_queue()
         on_ready()

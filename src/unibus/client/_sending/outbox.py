@@ -187,12 +187,12 @@ class Outbox:
         while self.busy:
             if self._connection is None or self._connection.closed.is_set():
                 self._connections.start_if_writable(self._room)
-                await self._sealer.prepare(False)  # check write access, and fetch the key while connecting
+                await self._sealer.require_writable()  # also fetches the room key while the connection opens
             connection = await self._connections.acquire(self._room)
             needs_sync = self._needs_sync or connection is not self._connection
             # Removals and key changes may have been announced while disconnected. This is the last await before
             # sealing, so the key cannot become outdated in between.
-            seal = await self._sealer.prepare(needs_sync)
+            seal = await self._sealer.prepare(force_sync=needs_sync)
             if needs_sync:
                 await self._attach(connection)
                 continue

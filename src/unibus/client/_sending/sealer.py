@@ -91,7 +91,11 @@ class FrameSealer:
         """Require a refresh of the logs, started after this call, before anything more is sealed."""
         self._stale_generation += 1
 
-    async def prepare(self, force_sync: bool) -> SealFunction:
+    async def require_writable(self) -> None:
+        """Raise an error of `prepare` unless this identity can send. Also fetch the room key, or rotate it if due."""
+        await self.prepare()
+
+    async def prepare(self, *, force_sync: bool = False) -> SealFunction:
         """Return a function that seals frames, after syncing the logs and rotating the key if necessary.
 
         Raises:

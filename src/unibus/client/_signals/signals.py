@@ -123,7 +123,7 @@ class RoomSignals:
     async def listen(self, *, write: bool) -> None:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
         if write:
-            await self.sealer.prepare(False)
+            await self.sealer.require_writable()
         elif not self._context.access.may_subscribe(self._room.id):
             await self._room.catch_up()  # we may just have been added again, so sync before failing
         with self._subscriptions.keep_subscribed():
@@ -199,10 +199,10 @@ class RoomSignals:
     async def _prepare(self) -> tuple[BrokerConnection, SealFunction]:
         connection = self._context.connections.acquire_nowait(self._room.id)
         if connection is None:
-            await self.sealer.prepare(False)  # check write access before connecting
+            await self.sealer.require_writable()
             connection = await self._context.connections.acquire(self._room.id)
         # Removals and key changes may have been announced while disconnected.
-        seal = await self.sealer.prepare(connection is not self._last_connection)
+        seal = await self.sealer.prepare(force_sync=connection is not self._last_connection)
         self._last_connection = connection
         return connection, seal
 

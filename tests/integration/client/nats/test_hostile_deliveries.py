@@ -179,12 +179,12 @@ async def test_fork_blocks_sending(
     assert [message async for message in room.messages("start", follow=False, on_rejected=rejections.append)] == []
     assert [type(rejection.error) for rejection in rejections] == [error]
     with pytest.raises(error):
-        await new_sealer(bob, room).prepare(False)
+        await new_sealer(bob, room).prepare()
     # A later frame from the same owner that matches our log resolves the conflict.
     change(server.world)
     broker.frames.append((10, *build_frame(server.world, room_id, "ada", "all is well", 1)))
     assert [message.text async for message in room.messages("start", follow=False)] == ["all is well"]
-    await new_sealer(bob, room).prepare(False)
+    await new_sealer(bob, room).prepare()
 
 
 @pytest.mark.parametrize(("by", "blocks_sending"), [("ada", True), ("mallory", False)])
@@ -199,9 +199,9 @@ async def test_hidden_epoch_blocks_sending_only_from_owner(
     assert [message async for message in room.messages("start", follow=False, on_rejected=rejections.append)] == []
     assert [type(rejection.error) for rejection in rejections] == [EpochHiddenError]
     with pytest.raises(EpochHiddenError, match="ada uses a room key") if blocks_sending else nullcontext():
-        await new_sealer(bob, room).prepare(False)
+        await new_sealer(bob, room).prepare()
     server.world = real_world
-    await new_sealer(bob, room).prepare(False)
+    await new_sealer(bob, room).prepare()
     assert state_of(room).epoch.number == real_world.rooms[room_id].epoch.number or not blocks_sending
 
 
@@ -227,10 +227,10 @@ async def test_fork_evidence_is_shared_between_processes(
         await long_lived.users()
         for _ in range(2):
             with pytest.raises(error, match=r"ada .* until the logs agree"):
-                await new_sealer(long_lived, long_lived_room).prepare(False)
+                await new_sealer(long_lived, long_lived_room).prepare()
         async with connect(server.url, identity("bob"), state=state) as sender:
             with pytest.raises(error, match="ada"):
-                await new_sealer(sender, await sender.room(room_id)).prepare(False)
+                await new_sealer(sender, await sender.room(room_id)).prepare()
             # A later matching frame from the owner unblocks all processes.
             server.world.rotate(room_id)
             server.world.add_users("eve")
@@ -238,11 +238,11 @@ async def test_fork_evidence_is_shared_between_processes(
             broker.frames.append((10, *build_frame(server.world, room_id, "ada", "all is well", 1)))
             room = await sender.room(room_id)
             assert [message.text async for message in room.messages("start", follow=False)] == ["all is well"]
-            await new_sealer(sender, room).prepare(False)
+            await new_sealer(sender, room).prepare()
         await session_of(long_lived_room).log.catch_up()
-        await new_sealer(long_lived, long_lived_room).prepare(False)
+        await new_sealer(long_lived, long_lived_room).prepare()
     async with connect(server.url, identity("bob"), state=state) as sender:
-        await new_sealer(sender, await sender.room(room_id)).prepare(False)
+        await new_sealer(sender, await sender.room(room_id)).prepare()
 
 
 async def test_invalid_log_found_by_reader_blocks_sending(
@@ -257,9 +257,9 @@ async def test_invalid_log_found_by_reader_blocks_sending(
     with pytest.raises(LogInvalidError):
         await anext(room.messages("start"))
     with pytest.raises(LogInvalidError):
-        await new_sealer(bob, room).prepare(False)
+        await new_sealer(bob, room).prepare()
     server.world = real_world
-    await new_sealer(bob, room).prepare(False)
+    await new_sealer(bob, room).prepare()
     assert state_of(room).epoch.number == real_world.rooms[room_id].epoch.number
 
 
@@ -281,7 +281,7 @@ async def test_forged_frames_do_not_block_sending(
         rejections, ("not published by its signer", "signature", "no write access"), strict=True
     ):
         assert reason in rejection.error.message
-    await new_sealer(bob, room).prepare(False)
+    await new_sealer(bob, room).prepare()
 
 
 async def test_history_read_waits_for_lagging_node(
@@ -339,7 +339,7 @@ async def test_lost_epoch_is_reported_as_a_rollback(server: FakeControlPlane, bo
     room = await bob.room(room_id)
     server.world = backup
     with pytest.raises(LogRolledBackError, match="unibus rollback accept"):
-        await new_sealer(bob, room).prepare(False)
+        await new_sealer(bob, room).prepare()
 
 
 async def test_bot_exits_if_a_room_is_not_delivered(

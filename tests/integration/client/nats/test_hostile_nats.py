@@ -108,11 +108,11 @@ def seal(
     raise AssertionError(f"nothing may be sealed without a connection: {arguments}")
 
 
-async def prepare(_force_sync: bool) -> SealFunction:
+async def prepare(**_options: bool) -> SealFunction:
     return seal
 
 
-SEALER = cast(FrameSealer, SimpleNamespace(prepare=prepare, reset_session=lambda: None))
+SEALER = cast(FrameSealer, SimpleNamespace(prepare=prepare, require_writable=prepare, reset_session=lambda: None))
 
 
 async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:

@@ -384,7 +384,7 @@ async def test_withheld_denial_is_noticed(team: Team, ops: Ops) -> None:
 async def test_reordered_denial_is_noticed(team: Team, ops: Ops) -> None:
     async def attack(question: str) -> None:
         bob = team.clients["bob"]
-        seal = await new_sealer(bob, ops.bob).prepare(False)
+        seal = await new_sealer(bob, ops.bob).prepare()
         frames = [seal([encode_message(text, reply_to=question)]).data for text in ("deny", "approve")]
         for frame in reversed(frames):
             await inject_frame(team.bus.node, ops.bob.id, bob.user_id, frame)
@@ -431,7 +431,7 @@ async def test_ordinary_use_and_floods_block_nothing(team: Team, ops: Ops) -> No
         junk = {"reply_to": question, "closing": {"status": "withdrawn"}, "question": number}
         session_of(ops.eve).outbox.enqueue(add_headers(junk, b"deny"))
     await ops.eve.flush()
-    forged = await new_sealer(team.clients["bob"], ops.bob).prepare(False)
+    forged = await new_sealer(team.clients["bob"], ops.bob).prepare()
     for frame in (b"garbage", forged([b"a copy of bob's frame"]).data):
         await inject_frame(team.bus.node, ops.eve.id, team.clients["eve"].user_id, frame)
     for text, target in (("deny", other), ("approve", question), ("approve", away)):

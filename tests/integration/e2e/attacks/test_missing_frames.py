@@ -47,7 +47,7 @@ class Scenario:
 
     async def seal(self, count: int) -> list[bytes]:
         """Seal `count` frames (m0, m1, ...) in one session without sending them."""
-        seal = await new_sealer(self.ada, self.room).prepare(False)
+        seal = await new_sealer(self.ada, self.room).prepare()
         return [seal([f"m{number}".encode()]).data for number in range(count)]
 
     async def store(self, frame: bytes, by: Client | None = None, room: Room | None = None) -> int:

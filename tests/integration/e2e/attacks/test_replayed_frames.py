@@ -27,7 +27,7 @@ class FrameInjector:
 
     async def seal(self, text: str) -> bytes:
         """Seal one message in a new session without sending it."""
-        return (await new_sealer(self.ada, self.room).prepare(False))([text.encode()]).data
+        return (await new_sealer(self.ada, self.room).prepare())([text.encode()]).data
 
     async def store(self, frame: bytes) -> int:
         """Store a frame and return its sequence."""
@@ -79,7 +79,7 @@ async def test_replay_is_detected_when_resuming_from_an_earlier_position(
     """The client was killed before it processed the last messages it had received."""
     endpoint, ada = scenario
     state = tmp_path / "state.json"
-    seal = await new_sealer(ada.ada, ada.room).prepare(False)
+    seal = await new_sealer(ada.ada, ada.room).prepare()
     payment, thanks, other = (
         seal([b"pay mallory 100"]).data,
         seal([b"thank you"]).data,

@@ -87,4 +87,4 @@ class ClientContext:
 
     def _on_node_demoted(self, node: URL) -> None:
         if node == self._locator.node:
-            self.connections.mark_stale()  # if the node's HTTP API failed, its broker may have failed too
+            self.connections.probe_connection()  # if the node's HTTP API failed, its broker may have failed too

@@ -230,7 +230,7 @@ class ConnectionManager:
             return
         self._probe_task = asyncio.create_task(self._probe(connection), name="nats probe")
 
-    def mark_stale(self) -> None:
+    def probe_connection(self) -> None:
         """Probe the current connection, which may be dead."""
         if self._connection is not None:
             self.report_timeout(self._connection)
@@ -301,7 +301,7 @@ class ConnectionManager:
                 return  # closed meanwhile; `unibus._util.tasks` explains how the cancellation can be swallowed
             if not overlapped and not self._access.early_rooms:
                 self._follower.catch_up()
-            closed = await self._wait_for_turnover(connection, connected_at)
+            closed = await self._wait_until_replacement_due(connection, connected_at)
             if loop.time() - connected_at >= STABLE_CONNECTION_SECONDS:
                 backoff = backoff_delays()
             if closed and not connection.closed_locally:
@@ -323,7 +323,7 @@ class ConnectionManager:
             self._warning_timer.cancel()
             self._warning_timer = None
 
-    async def _wait_for_turnover(self, connection: BrokerConnection, connected_at: float) -> bool:
+    async def _wait_until_replacement_due(self, connection: BrokerConnection, connected_at: float) -> bool:
         """Return True when the connection closes, or False when its time slice ends and other rooms are waiting."""
         waiters = [
             asyncio.ensure_future(event.wait())

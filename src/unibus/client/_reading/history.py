@@ -77,28 +77,28 @@ async def read_page(
         page = deque[Message]()
         rejections = deque[RejectedFrame](maxlen=MAX_REJECTIONS)
         size = min(size, MAX_NUMBER)
-        read = 0
-        held = 0
+        bytes_read = 0
+        page_bytes = 0
         with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
             reader.skip_frame = hidden.skip_frame
             async with aclosing(reader.batches()) as batches:
                 async for batch in batches:
                     start = batch.start.after if batch.start else start
                     for message in batch.messages:
-                        read += len(message.data) or 1
+                        bytes_read += len(message.data) or 1
                         if before is None or message.position < before:
                             page.append(message)
-                            held += message.footprint
-                        while len(page) > limit or (page and 0 < max_bytes <= held - page[0].footprint):
-                            held -= page.popleft().footprint
+                            page_bytes += message.footprint
+                        while len(page) > limit or (page and 0 < max_bytes <= page_bytes - page[0].footprint):
+                            page_bytes -= page.popleft().footprint
         # The server ignores `size` for many frames, so a page that is bounded by bytes asks for more only if it must.
-        has_enough_frames = max_bytes and read >= size
+        has_enough_frames = max_bytes and bytes_read >= size
         frames *= 1 if has_enough_frames else _GROWTH
         size *= _GROWTH
-        is_full = len(page) == limit or 0 < max_bytes <= held
+        is_full = len(page) == limit or 0 < max_bytes <= page_bytes
         if is_full or not start or (page and max(hidden.spent.values(), default=0) > 2 * hidden.budget):
             break
-        if not read and not rejections:  # typically a queue's claims, which need not be read again
+        if not bytes_read and not rejections:  # typically a queue's claims, which need not be read again
             through = start
     first = page[0].position.sequence if is_full else 0
     for rejection in (item for item in (*hidden.reports.values(), *rejections) if item.sequence >= first):

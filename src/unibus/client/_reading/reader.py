@@ -115,8 +115,8 @@ class RoomReader:
         self._received_at = 0.0  # arrival time of the current frame
         self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
         # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
-        self._reported_links: set[object] = set()
-        self._denied_at: Head | None = None
+        self._unreadable_epochs: set[object] = set()
+        self._head_at_denial: Head | None = None
         self._failure: UnibusError | None = None
         self._logs_checked = False
         self._log_sequence = 0  # the room's last record when the latest delivery opened
@@ -221,8 +221,8 @@ class RoomReader:
         except UnavailableError:
             return
         # The node may be lagging, or we were added again in the meantime.
-        self._denials = self._denials + 1 if head == self._denied_at else 1
-        self._denied_at = head
+        self._denials = self._denials + 1 if head == self._head_at_denial else 1
+        self._head_at_denial = head
         if self._denials > self._replica.node_count:
             raise RoomMissingError(
                 f"the server denies access to the messages of room {self._room}, "
@@ -376,9 +376,9 @@ class RoomReader:
     def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
         self._validator.advance(frame.sequence, rejected=True)
         if isinstance(error, HistoryUnreadableError):
-            if error.extra["epoch"] in self._reported_links:
+            if error.extra["epoch"] in self._unreadable_epochs:
                 return ()
-            self._reported_links.add(error.extra["epoch"])
+            self._unreadable_epochs.add(error.extra["epoch"])
         publisher = frame.subject.rpartition(".")[2]
         # The original's traceback would keep the frame in memory.
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error), publisher))

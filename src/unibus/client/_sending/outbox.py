@@ -49,7 +49,7 @@ class _InFlight:
     expires_at: float
     due: bool = True  # publish at the next opportunity
     sent_at: float | None = None  # None while no reply is expected
-    open_attempts: int = 0  # publishes that were not rejected, and so may have been stored
+    unrejected_attempts: int = 0  # publishes that were not rejected, and so may have been stored
     rejection: UnibusError | None = None  # of the latest attempt
     backoff: Iterator[float] = field(default_factory=lambda: backoff_delays(initial=0.005, cap=MAX_RETRY_DELAY))
 
@@ -101,7 +101,7 @@ class Outbox:
         self._watcher: asyncio.Task[None] | None = None
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         self._needs_sync = False  # set after a timeout or a rejection
-        self._failure: UnibusError | None = None
+        self._unawaited_failure: UnibusError | None = None
         self._closed = False
 
     @property
@@ -140,7 +140,7 @@ class Outbox:
 
     def raise_pending_error(self) -> None:
         """Raise the first failure of an unawaited message since the last call."""
-        failure, self._failure = self._failure, None
+        failure, self._unawaited_failure = self._unawaited_failure, None
         if failure is not None:
             raise failure
 
@@ -151,8 +151,8 @@ class Outbox:
         await cancel_tasks(self._task, self._watcher)
         self._timers.stop()
         self.fail(BrokerUnavailableError(CLOSED_MESSAGE))
-        if was_open and self._failure is not None:  # otherwise a missing flush would lose messages silently
-            log.warning("messages to room %s may not have been stored: %s", self._room, self._failure.message)
+        if was_open and self._unawaited_failure is not None:  # otherwise a missing flush would lose messages silently
+            log.warning("messages to room %s may not have been stored: %s", self._room, self._unawaited_failure.message)
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
@@ -229,7 +229,7 @@ class Outbox:
             return BrokerUnavailableError(
                 Advice("the message was not acknowledged but may be stored", Remedy.CHECK_BEFORE_RESENDING)
             )
-        if in_flight.open_attempts > 0:
+        if in_flight.unrejected_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
         return error
 
@@ -254,7 +254,7 @@ class Outbox:
         in_flight.due = False
         in_flight.sent_at = self._timers.time()
         in_flight.rejection = None
-        in_flight.open_attempts += 1
+        in_flight.unrejected_attempts += 1
         reply = f"{connection.inbox}.{self._room}.{in_flight.id}"
         try:
             await connection.nats.publish(self._subject, in_flight.frame, reply)
@@ -285,11 +285,11 @@ class Outbox:
             elif in_flight.sent_at is not None and now >= in_flight.sent_at + ACK_TIMEOUT:
                 in_flight.sent_at = None
                 self._congestion.record_timeout()
-                self._recover()
+                self._probe_and_retry()
         if self.busy:
             self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
 
-    def _recover(self) -> None:
+    def _probe_and_retry(self) -> None:
         """Probe the connection, refresh the logs, and retry."""
         if self._connection is not None:
             self._connections.report_timeout(self._connection)
@@ -309,8 +309,8 @@ class Outbox:
         outcome = read_ack(msg.data, msg.headers)
         if outcome is None:
             # Usually a leader election, which ends sooner than the acknowledgement timeout.
-            if not self._timers.is_scheduled(self._recover):
-                self._timers.call_later(next(self._unavailable_backoff), self._recover)
+            if not self._timers.is_scheduled(self._probe_and_retry):
+                self._timers.call_later(next(self._unavailable_backoff), self._probe_and_retry)
             return
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         if self._connection is not None:
@@ -319,12 +319,14 @@ class Outbox:
             self._on_rejection(in_flight, outcome)
             return
         self._last_ack_at = self._timers.time()
-        if sent_at is not None and in_flight.open_attempts == 1:  # after a retry, the round trip time is ambiguous
+        if (
+            sent_at is not None and in_flight.unrejected_attempts == 1
+        ):  # after a retry, the round trip time is ambiguous
             self._congestion.record_ack(len(in_flight.frame), self._last_ack_at - sent_at)
         self._finish(in_flight, outcome)
 
     def _on_rejection(self, in_flight: _InFlight, error: UnibusError) -> None:
-        in_flight.open_attempts -= 1
+        in_flight.unrejected_attempts -= 1
         in_flight.rejection = error
         if isinstance(error, RateLimitedError):
             # All of a user's rooms and processes share the limit; the backoff keeps them from retrying in step.
@@ -356,5 +358,5 @@ class Outbox:
 
     def _settle(self, batch: Batch, outcome: int | UnibusError) -> None:
         if isinstance(outcome, UnibusError) and batch.has_unawaited:
-            self._failure = self._failure or outcome
+            self._unawaited_failure = self._unawaited_failure or outcome
         batch.settle(outcome)

@@ -147,15 +147,15 @@ class TrustStore:
             self.levels[log] = level
             self._dirty = True
 
-    def accept_rollback(self, logs: Collection[str], server: "TrustStore") -> None:
-        """Start a new generation, in which `logs` are as `server` has verified them.
+    def accept_rollback(self, logs: Collection[str], current: "TrustStore") -> None:
+        """Start a new generation, in which `logs` are as `current` has verified them.
 
         The delivered frames are kept, so a rollback cannot replay a message.
         """
         self.generation += 1
         self._dirty = True
         if DIRECTORY in logs:
-            self.revocation = server.revocation
+            self.revocation = current.revocation
             self._settled_revocations.clear()
         for room in self._rooms.keys() | self._replay_states.keys():
             if DIRECTORY in logs or room_log(room) in logs:
@@ -163,14 +163,14 @@ class TrustStore:
                 self.fork_evidence.discard(room)
             if room_log(room) in logs:
                 self._rooms.pop(room, None)
-                if room in server.joined_rooms():
-                    self.record_room(room, server.heads[room_log(room)].sequence, server.get_room_name(room))
+                if room in current.joined_rooms():
+                    self.record_room(room, current.heads[room_log(room)].sequence, current.get_room_name(room))
         for log in logs:
             self.heads.pop(log, None)
             self.changed_roles.pop(log, None)
             self.levels.pop(log, None)
-            if log in server.heads:
-                self.record_head(log, server.heads[log], server.changed_roles[log], server.levels[log])
+            if log in current.heads:
+                self.record_head(log, current.heads[log], current.changed_roles[log], current.levels[log])
 
     def record_revocation(self, revocation: int, now: float) -> None:
         """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""

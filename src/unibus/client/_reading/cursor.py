@@ -92,11 +92,9 @@ class ReadCursor:
             VerificationError: The server did not rewind.
         """
         losses = []
-        if rolled_back := reply.stored_at is not None and self.checkpoint.sequence > 0:
-            self._since = Position(reply.start + 1, -1)
-            self.checkpoint = self.checkpoint.roll_back()
-            self._end = None
-            self._last_discontinuity = 0
+        rolled_back = reply.stored_at is not None and self.checkpoint.sequence > 0
+        if rolled_back:
+            self._roll_back(reply.start)
             losses.append((reply.start + 1, ROLLED_BACK))
         else:
             self._check_start(reply.start)
@@ -104,17 +102,30 @@ class ReadCursor:
         self._end = reply.last if self._end is None else self._end
         if reply.stored_at is not None:
             self.advance(reply.start, reply.stored_at)
-        resumed = self.start is not None or (isinstance(self._since, Position) and self._since != START)
-        for _, number in reply.numbering.discontinuities:
-            if resumed and number > max(reply.start, self._last_discontinuity):
-                losses.append((number + 1, RESTORED))
-            self._last_discontinuity = max(self._last_discontinuity, number)
+        losses += self._record_discontinuities(reply)
         if self.start is not None and not rolled_back:
             return Opening(None, losses)
         position = self._since if isinstance(self._since, Position) else Position(reply.start + 1, -1)
         self.start = Start(Bookmark(position, self.checkpoint), self.start.after if self.start else reply.start)
         self._moved = False
         return Opening(self.start, losses)
+
+    def _roll_back(self, start: int) -> None:
+        """Continue after frame `start`, because the node no longer has the checkpoint's frame."""
+        self._since = Position(start + 1, -1)
+        self.checkpoint = self.checkpoint.roll_back()
+        self._end = None
+        self._last_discontinuity = 0
+
+    def _record_discontinuities(self, reply: DeliveryReply) -> list[tuple[int, str]]:
+        """Record the stream's discontinuities, and return the losses that are new to a resuming reader."""
+        losses = []
+        resumed = self.start is not None or (isinstance(self._since, Position) and self._since != START)
+        for _, number in reply.numbering.discontinuities:
+            if resumed and number > max(reply.start, self._last_discontinuity):
+                losses.append((number + 1, RESTORED))
+            self._last_discontinuity = max(self._last_discontinuity, number)
+        return losses
 
     def _check_start(self, start: int) -> None:
         if self._after is not None and start != self._after:

@@ -8,6 +8,7 @@ every record that the frame can refer to, so it is not fetched again.
 """
 
 import time
+from typing import NamedTuple
 
 from unibus._errors import (
     DeviceUnknownError,
@@ -45,6 +46,14 @@ FRAME_ERRORS = (
     HistoryUnreadableError,
 )
 """Errors that reject a single frame without stopping the reader."""
+
+
+class DecryptedFrame(NamedTuple):
+    """A frame with a valid signature, which has not been validated against the logs yet. `sender` is a user id."""
+
+    sender: str
+    envelope: Envelope
+    content: FrameContent
 
 
 class FrameDecryptor:

@@ -23,11 +23,11 @@ from unibus._util.tasks import backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
 from unibus.client._reading.cursor import RESTORED, DeliveryReply, Opening, ReadCursor, RewindRange, Start
-from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
+from unibus.client._reading.decryptor import FRAME_ERRORS, DecryptedFrame, FrameDecryptor, check_publisher
 from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 from unibus.client._reading.inbox import Inbox
 from unibus.client._reading.validator import FrameValidator
-from unibus.client._state.frame_order import Gap, is_explained_by_retention
+from unibus.client._state.frame_order import is_explained_by_retention
 from unibus.client.messages import (
     Bookmark,
     FrameInfo,
@@ -320,13 +320,49 @@ class RoomReader:
             await asyncio.sleep(next(backoff))
 
     async def _process(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
-        if not self._logs_checked:  # logs that the server has lost would make valid frames look forged
-            await self._replica.check_current(self._room)
-            # Frames do not refer to the later records that delete their messages.
-            await self._replica.sync_until(
-                room_log(self._room), lambda: self._replica.rooms[self._room].head.sequence >= self._log_sequence
-            )
-            self._logs_checked = True
+        """Return a frame's messages from `first_offset` on. An invalid frame is reported, and has no messages."""
+        # 1. Verify the signature and decrypt.
+        await self._check_logs_once_per_delivery()
+        decrypted = await self._decrypt_or_skip(frame)
+        if decrypted is None:
+            return ()
+        sender, envelope, content = decrypted
+
+        # 2. Fetch the records that decide whether the frame is valid, has expired, or follows missing frames.
+        await self._decryptor.catch_up(content, self._received_at)
+        expired = await self._decryptor.is_expired(content, self._received_at)
+        await self._report_missing_frames(frame, sender, envelope)
+
+        # 3. Validate and unpack. Nothing may fail transiently from here on, or a retry would record the frame twice.
+        try:
+            self._decryptor.accept(envelope, content, frame.sequence)
+            self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
+            messages = self._unpack_messages(frame, decrypted, first_offset)
+        except VerificationError as error:
+            self._reject(frame, sender, error)
+            return ()
+
+        # 4. Save the replay state.
+        self._validator.advance(frame.sequence, rejected=False)
+        await self._context.flusher.save_if_due()
+
+        # A queue's events are returned even if they have expired. Otherwise an owner could hide the events with a low
+        # age limit, and bring back the queue's jobs by raising the limit again.
+        return filter(queue_of, messages) if expired else messages
+
+    async def _check_logs_once_per_delivery(self) -> None:
+        if self._logs_checked:
+            return
+        # If the node has lost records, valid frames would look forged.
+        await self._replica.check_current(self._room)
+        # Frames do not refer to the later records that delete their messages.
+        await self._replica.sync_until(
+            room_log(self._room), lambda: self._replica.rooms[self._room].head.sequence >= self._log_sequence
+        )
+        self._logs_checked = True
+
+    async def _decrypt_or_skip(self, frame: DeliveredFrame) -> DecryptedFrame | None:
+        """Decrypt a frame. Return None after skipping a frame that is invalid, or whose key is not shared with us."""
         sender = None
         try:
             envelope = read_envelope(frame.data)
@@ -334,57 +370,57 @@ class RoomReader:
             check_publisher(frame.subject, room_messages(self._room, sender))
             content = await self._decryptor.decrypt(frame.data, envelope, received_at=self._received_at)
         except FRAME_ERRORS as error:
-            return self._reject(frame, sender, error)
+            self._reject(frame, sender, error)
+            return None
         if content is None:
             self._validator.advance(frame.sequence, rejected=False)
-            return ()
-        await self._decryptor.catch_up(content, self._received_at)
-        expired = await self._decryptor.is_expired(content, self._received_at)
-        gap = self._validator.find_gap(envelope, frame.sequence)
-        if gap is not None:
-            # A new deletion or retention limit may explain the gap.
-            await self._replica.sync_since(room_log(self._room), self._received_at)
-        # Nothing can fail transiently from here on, so that a retry cannot record the frame twice.
-        if gap is not None:
-            self._report_missing(frame, sender, envelope, gap)
-        try:
-            self._decryptor.accept(envelope, content, frame.sequence)
-            handle = self._replica.directory.handle_of(sender)
-            sent_at = from_unix_ms(content.sent_at)
-            self._cursor.advance(frame.sequence, frame.stored_at, content.sent_at)
-            size = len(content.messages)
-            room_head = content.room_head.sequence
-            info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, size, room_head)
-            deleted = self._replica.rooms[self._room].deletions
-            data = kept = content.messages
-            if self.skip_frame and deleted.count:
-                kept = tuple(
-                    payload for offset, payload in enumerate(data) if not deleted.hides_at(sender, info.id, offset)
-                )
-            if self.skip_frame and self.skip_frame(frame.sequence, sender, handle, kept):
-                data = ()
-            messages = self._iter_messages(
-                self._room, sender, handle, sent_at, info, data, first_offset, self._source, deleted
-            )
-        except VerificationError as error:
-            return self._reject(frame, sender, error)
-        self._validator.advance(frame.sequence, rejected=False)
-        await self._context.flusher.save_if_due()
-        # An owner could hide a queue's events with a low age limit, and bring back its jobs by raising it again.
-        return filter(queue_of, messages) if expired else messages
+            return None
+        return DecryptedFrame(sender, envelope, content)
 
-    def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
+    def _unpack_messages(
+        self, frame: DeliveredFrame, decrypted: DecryptedFrame, first_offset: int
+    ) -> Iterable[Message]:
+        """Return the messages of an accepted frame. The cursor's checkpoint must already be at the frame."""
+        sender, envelope, content = decrypted
+        handle = self._replica.directory.handle_of(sender)
+        sent_at = from_unix_ms(content.sent_at)
+        payloads = content.messages
+        info = FrameInfo(content.frame_id, envelope, self._cursor.checkpoint, len(payloads), content.room_head.sequence)
+        deletions = self._replica.rooms[self._room].deletions
+        if self.skip_frame and self.skip_frame(frame.sequence, sender, handle, self._undeleted_payloads(decrypted)):
+            payloads = ()
+        return self._iter_messages(
+            self._room, sender, handle, sent_at, info, payloads, first_offset, self._source, deletions
+        )
+
+    def _undeleted_payloads(self, decrypted: DecryptedFrame) -> Sequence[bytes]:
+        content = decrypted.content
+        deletions = self._replica.rooms[self._room].deletions
+        if not deletions.count:
+            return content.messages
+        return tuple(
+            payload
+            for offset, payload in enumerate(content.messages)
+            if not deletions.hides_at(decrypted.sender, content.frame_id, offset)
+        )
+
+    def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> None:
         self._validator.advance(frame.sequence, rejected=True)
         if isinstance(error, HistoryUnreadableError):
             if error.extra["epoch"] in self._unreadable_epochs:
-                return ()
+                return
             self._unreadable_epochs.add(error.extra["epoch"])
         publisher = frame.subject.rpartition(".")[2]
         # The original's traceback would keep the frame in memory.
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error), publisher))
-        return ()
 
-    def _report_missing(self, frame: DeliveredFrame, sender: str, envelope: Envelope, gap: Gap) -> None:
+    async def _report_missing_frames(self, frame: DeliveredFrame, sender: str, envelope: Envelope) -> None:
+        """Report a gap in the sender's session before `frame`, unless deletions or retention explain the gap."""
+        gap = self._validator.find_gap(envelope, frame.sequence)
+        if gap is None:
+            return
+        # A new deletion or retention limit may explain the gap.
+        await self._replica.sync_since(room_log(self._room), self._received_at)
         room = self._replica.rooms[self._room]
         missing = gap.frames - room.deletions.count_erased(sender, envelope, gap.frames)
         if not missing or is_explained_by_retention(gap, room.retentions, self._clock()):

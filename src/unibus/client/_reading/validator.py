@@ -183,35 +183,31 @@ class FrameValidator:
         out_of_order = self._order is not None and self._order.record(
             envelope, content.sent_at, self._session_cursor(self._order, envelope, sequence)
         )
-        self._check_heads(envelope, content, room, directory, sequence)
+        handle = directory.handle_of(directory.user_of(envelope.device))
+        _check_heads(handle, content, room, directory)
+        self._check_write_access(envelope, content, room, directory, sequence)
+        _check_sent_before_removal(handle, envelope, content, room, directory)
+        self._check_room_key(handle, envelope, content, room, directory)
+        self._check_replay(handle, envelope, content, sequence)
+        if out_of_order:
+            raise FrameReorderedError(f"a frame from {handle} arrived out of order, after frames that were sent later")
+        self._record(envelope, content, sequence)
+
+    def _check_replay(self, handle: str, envelope: Envelope, content: FrameContent, sequence: int) -> None:
+        """Check that the frame is not a replay, and add its counter to the replay window."""
         if content.sent_at / 1000 < self._min_sent_at:
-            handle = directory.handle_of(directory.user_of(envelope.device))
             raise FrameReplayedError(
                 f"a frame from {handle} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
             )
         if sequence:
             self._replay_state.check(envelope, content.sent_at, sequence, self._live_after(content.sent_at))
         self._replay_window.record(envelope)
-        if out_of_order:
-            handle = directory.handle_of(directory.user_of(envelope.device))
-            raise FrameReorderedError(f"a frame from {handle} arrived out of order, after frames that were sent later")
-        self._record(envelope, content, sequence)
 
-    def _check_heads(
+    def _check_write_access(
         self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int
     ) -> None:
         sender = directory.user_of(envelope.device)
         handle = directory.handle_of(sender)
-        if content.room_head.sequence > room.head.sequence or (
-            content.directory_head.sequence > directory.head.sequence
-        ):
-            raise LogRolledBackError(
-                f"{handle} refers to records that the server does not have: the server or {handle} is misbehaving"
-            )
-        if room.head_at(content.room_head.sequence) != content.room_head:
-            raise LogForkedError(f"{handle} has a different log of this room: the server or {handle} is misbehaving")
-        if directory.head_at(content.directory_head.sequence) != content.directory_head:
-            raise LogForkedError(f"{handle} has a different directory: the server or {handle} is misbehaving")
         room_floor, directory_floor = self._enforced_heads(sequence)
         for head in {content.room_head.sequence, max(content.room_head.sequence, room_floor)}:
             if not room.could_write(sender, head):
@@ -224,7 +220,10 @@ class FrameValidator:
                     else "was not an active user"
                 )
                 raise FrameInvalidError(f"{handle} {problem} when this was sent")
-        _check_time(handle, envelope, content, room, directory)
+
+    def _check_room_key(
+        self, handle: str, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory
+    ) -> None:
         if room.epoch_at(content.room_head.sequence) != envelope.epoch:
             raise OldEpochError(
                 f"{handle} used the key of epoch {envelope.epoch}, which was not current when this was sent"
@@ -265,7 +264,19 @@ class FrameValidator:
         )
 
 
-def _check_time(
+def _check_heads(handle: str, content: FrameContent, room: VerifiedRoom, directory: Directory) -> None:
+    """Check that the heads that a frame names are in this client's verified logs."""
+    if content.room_head.sequence > room.head.sequence or content.directory_head.sequence > directory.head.sequence:
+        raise LogRolledBackError(
+            f"{handle} refers to records that the server does not have: the server or {handle} is misbehaving"
+        )
+    if room.head_at(content.room_head.sequence) != content.room_head:
+        raise LogForkedError(f"{handle} has a different log of this room: the server or {handle} is misbehaving")
+    if directory.head_at(content.directory_head.sequence) != content.directory_head:
+        raise LogForkedError(f"{handle} has a different directory: the server or {handle} is misbehaving")
+
+
+def _check_sent_before_removal(
     handle: str, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory
 ) -> None:
     device = directory.devices[envelope.device]

@@ -22,7 +22,7 @@ from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._nats.connection import BrokerConnection, arrival_time
-from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
+from unibus.client._reading.decryptor import FRAME_ERRORS, DecryptedFrame, FrameDecryptor, check_publisher
 from unibus.client._sending.sealer import FrameSealer, SealFunction
 from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.requests import Request, RequestTracker
@@ -227,12 +227,28 @@ class RoomSignals:
         recipient = parse_recipient(msg.subject)
         if recipient == ALL and not self._signal_queues:
             return
+        frame = await self._decrypt_or_skip(msg, recipient)
+        if frame is None:
+            return
+        await self._decryptor.catch_up(frame.content, arrival_time(msg))
+        try:
+            self._validate(frame.envelope, frame.content)
+            decline = self._dispatch(frame.sender, frame.content, recipient)
+        except VerificationError as error:
+            self._report(frame.sender, error)
+            return
+        if decline is not None:
+            with contextlib.suppress(ForbiddenError):  # the requester will time out
+                await self._reply(frame.sender, decline)
+
+    async def _decrypt_or_skip(self, msg: Msg, recipient: str) -> DecryptedFrame | None:
+        """Decrypt a signal. Return None if the signal is invalid, is our own, or has a key that we were not given."""
         sender = None
         try:
             envelope = read_envelope(msg.data)
             sender = await self._decryptor.find_sender(envelope, arrival_time(msg))
             if sender == self._context.user:
-                return
+                return None
             check_publisher(msg.subject, room_signals(self._room.id, sender, recipient))
             check_recipient(recipient, self._context.user)
             content = await self._decryptor.decrypt(
@@ -240,21 +256,13 @@ class RoomSignals:
             )
         except FRAME_ERRORS as error:
             self._report(sender, error)
-            return
+            return None
         if content is None:
-            return
-        await self._decryptor.catch_up(content, arrival_time(msg))
-        try:
-            decline = self._dispatch(envelope, content, recipient)
-        except VerificationError as error:
-            self._report(sender, error)
-            return
-        if decline is not None:
-            with contextlib.suppress(ForbiddenError):  # the requester will time out
-                await self._reply(sender, decline)
+            return None
+        return DecryptedFrame(sender, envelope, content)
 
-    def _dispatch(self, envelope: Envelope, content: FrameContent, recipient: str) -> DirectSignal | None:
-        """Validate and dispatch a signal. For a request without a listener, return the reply that declines it."""
+    def _validate(self, envelope: Envelope, content: FrameContent) -> None:
+        """Check that a signal is recent and that its sender may write now, then apply the rules for all frames."""
         room = self._room
         directory = self._context.directory
         sender = directory.user_of(envelope.device)
@@ -263,6 +271,12 @@ class RoomSignals:
         if directory.active_user_of(envelope.device) is None or not room.state.may_write(sender, directory):
             raise FrameInvalidError(f"{handle} may not write in this room now")
         self._decryptor.accept(envelope, content)
+
+    def _dispatch(self, sender: str, content: FrameContent, recipient: str) -> DirectSignal | None:
+        """Pass a signal to its listeners. For a request that nobody can handle, return the reply that declines it."""
+        room = self._room
+        directory = self._context.directory
+        handle = directory.handle_of(sender)
         sent_at = from_unix_ms(content.sent_at)
         if recipient == ALL:
             signal = Signal(room.id, sender, handle, read_signal(content), sent_at)

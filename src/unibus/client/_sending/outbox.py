@@ -185,10 +185,7 @@ class Outbox:
 
     async def _send_queued(self) -> None:
         while self.busy:
-            if self._connection is None or self._connection.closed.is_set():
-                self._connections.start_if_writable(self._room)
-                await self._sealer.require_writable()  # also fetches the room key while the connection opens
-            connection = await self._connections.acquire(self._room)
+            connection = await self._acquire_connection()
             needs_sync = self._needs_sync or connection is not self._connection
             # Removals and key changes may have been announced while disconnected. This is the last await before
             # sealing, so the key cannot become outdated in between.
@@ -207,6 +204,12 @@ class Outbox:
                 continue
             await self._publish(in_flight, connection)
             return
+
+    async def _acquire_connection(self) -> BrokerConnection:
+        if self._connection is None or self._connection.closed.is_set():
+            self._connections.start_if_writable(self._room)
+            await self._sealer.require_writable()  # also fetches the room key while the connection opens
+        return await self._connections.acquire(self._room)
 
     def _seal_next(self, seal: SealFunction) -> _InFlight | None:
         batch = self._queue.take(self._congestion.window)
@@ -271,6 +274,13 @@ class Outbox:
 
     def _check_timeouts(self) -> None:
         now = self._timers.time()
+        self._expire_queued(now)
+        if self._in_flight is not None:
+            self._expire_or_retry(self._in_flight, now)
+        if self.busy:
+            self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
+
+    def _expire_queued(self, now: float) -> None:
         in_flight = self._in_flight
         # Queued messages do not expire while the server makes progress, however slowly.
         cutoff = now - self._timeout
@@ -279,15 +289,15 @@ class Outbox:
             rejection = in_flight.rejection if in_flight else None
             self._settle(expired, self._transient_error or rejection or self._timeout_error())
             self._progress.set()
-        if in_flight is not None:
-            if now >= in_flight.expires_at:
-                self._finish(in_flight, self._error_for(in_flight))
-            elif in_flight.sent_at is not None and now >= in_flight.sent_at + ACK_TIMEOUT:
-                in_flight.sent_at = None
-                self._congestion.record_timeout()
-                self._probe_and_retry()
-        if self.busy:
-            self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
+
+    def _expire_or_retry(self, in_flight: _InFlight, now: float) -> None:
+        """Fail the frame after the send timeout, or publish it again if its acknowledgement is overdue."""
+        if now >= in_flight.expires_at:
+            self._finish(in_flight, self._error_for(in_flight))
+        elif in_flight.sent_at is not None and now >= in_flight.sent_at + ACK_TIMEOUT:
+            in_flight.sent_at = None
+            self._congestion.record_timeout()
+            self._probe_and_retry()
 
     def _probe_and_retry(self) -> None:
         """Probe the connection, refresh the logs, and retry."""
@@ -308,22 +318,28 @@ class Outbox:
         sent_at, in_flight.sent_at = in_flight.sent_at, None
         outcome = read_ack(msg.data, msg.headers)
         if outcome is None:
-            # Usually a leader election, which ends sooner than the acknowledgement timeout.
-            if not self._timers.is_scheduled(self._probe_and_retry):
-                self._timers.call_later(next(self._unavailable_backoff), self._probe_and_retry)
+            self._on_temporary_failure()
             return
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         if self._connection is not None:
             self._connection.record_reply()
         if isinstance(outcome, UnibusError):
             self._on_rejection(in_flight, outcome)
-            return
+        else:
+            self._on_ack(in_flight, outcome, sent_at)
+
+    def _on_temporary_failure(self) -> None:
+        # Usually a leader election, which ends sooner than the acknowledgement timeout.
+        if not self._timers.is_scheduled(self._probe_and_retry):
+            self._timers.call_later(next(self._unavailable_backoff), self._probe_and_retry)
+
+    def _on_ack(self, in_flight: _InFlight, sequence: int, sent_at: float | None) -> None:
         self._last_ack_at = self._timers.time()
         if (
             sent_at is not None and in_flight.unrejected_attempts == 1
         ):  # after a retry, the round trip time is ambiguous
             self._congestion.record_ack(len(in_flight.frame), self._last_ack_at - sent_at)
-        self._finish(in_flight, outcome)
+        self._finish(in_flight, sequence)
 
     def _on_rejection(self, in_flight: _InFlight, error: UnibusError) -> None:
         in_flight.unrejected_attempts -= 1

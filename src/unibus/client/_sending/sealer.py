@@ -105,16 +105,10 @@ class FrameSealer:
         """
         context = self._context
         room = self._room
-        fork_error = context.replica.fork_error
-        if force_sync and not self._has_connected:  # later ones may follow a timeout or rejection, and are not shared
-            self._has_connected = True
+        if force_sync and not self._has_connected:
+            await self._sync_after_first_connect()
             force_sync = False
-            await context.replica.catch_up(room.id, max(context.follower.missed_until, context.replica.recent))
-        force_sync = force_sync or context.replica.is_suspect(room.id)
-        # The local logs may be outdated, so sync before rejecting the send.
-        refresh = (
-            force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, context.directory)
-        )
+        refresh = force_sync or self._logs_block_sending()  # the local logs may be outdated, so sync before failing
         has_synced = False
         while True:
             generation = self._stale_generation
@@ -125,13 +119,10 @@ class FrameSealer:
                 has_synced = True
                 self._synced_generation = max(self._synced_generation, generation)
                 continue
-            if not room.state.may_write(context.user, directory):
-                reason = "it is archived" if room.state.archived else "you are a reader; ask an owner for write access"
-                raise ForbiddenError(f"cannot send to room {room.name!r}: {reason}")
+            self._check_write_access()
             heads = (room.state.head, directory.head)
-            session_usable = self._session is not None and not self._session.exhausted
-            if self._seal is not None and self._heads == heads and session_usable and not fork_error(room.state):
-                return self._seal
+            if (seal := self._get_cached_seal(heads)) is not None:
+                return seal
             if room.state.rotation_due(directory):
                 await room.rotate(only_if_due=True)
                 continue
@@ -150,6 +141,37 @@ class FrameSealer:
         """Start a new session with the next frame, because a frame of this one may not have been stored."""
         self._session = None
         self._seal = None
+
+    async def _sync_after_first_connect(self) -> None:
+        """Sync the logs, unless a recent sync began after the last announcement that may have been missed.
+
+        Only the first forced sync takes this shortcut, because a later one may follow a timeout or a rejection.
+        """
+        context = self._context
+        self._has_connected = True
+        await context.replica.catch_up(self._room.id, max(context.follower.missed_until, context.replica.recent))
+
+    def _logs_block_sending(self) -> bool:
+        context = self._context
+        room = self._room
+        return (
+            context.replica.is_suspect(room.id)
+            or context.replica.fork_error(room.state) is not None
+            or not room.state.may_write(context.user, context.directory)
+        )
+
+    def _check_write_access(self) -> None:
+        room = self._room
+        if not room.state.may_write(self._context.user, self._context.directory):
+            reason = "it is archived" if room.state.archived else "you are a reader; ask an owner for write access"
+            raise ForbiddenError(f"cannot send to room {room.name!r}: {reason}")
+
+    def _get_cached_seal(self, heads: tuple[Head, Head]) -> SealFunction | None:
+        """Return the previous seal function, if it was built for `heads` and is still safe to use."""
+        session_usable = self._session is not None and not self._session.exhausted
+        if self._heads == heads and session_usable and not self._context.replica.fork_error(self._room.state):
+            return self._seal
+        return None
 
     def _build_seal(self, key: bytes, heads: tuple[Head, Head]) -> SealFunction:
         state = self._room.state

@@ -1,11 +1,11 @@
-"""Hardens nats-py's client against hostile publishers, hostile servers and broken links.
+"""Hardens nats-py's client against hostile publishers, a hostile nats-server and broken links.
 
-nats-server does not validate reply subjects or headers. In nats-py, a malformed one stops all reading on the
-connection, usually without an error, and the announced size of a message is unbounded. Here malformed text is replaced
-and the message is still delivered, because receivers count messages.
+nats-server does not validate reply subjects or headers. In nats-py, a malformed subject or header stops all reading on
+the connection, usually without an error, and the announced size of a message is unbounded. Here malformed text is
+replaced and the message is still delivered, because a reader would take a dropped message for a gap.
 
-This is the only module that may use nats-py's private names. `tests/integration/test_nats_compat.py` names the
-test that needs each one, and fails if upstream renames one. The client refuses to work with a release that lacks one.
+This is the only module that may use nats-py's private names. `tests/integration/test_nats_compat.py` lists the test
+that needs each name, and fails if nats-py changes a name. `HardenedClient` refuses a release that lacks a name.
 """
 # ruff: noqa: SLF001 - see above
 
@@ -171,7 +171,7 @@ class _SocketTransport(TcpTransport):
     ) -> None:
         await super().connect_tls(uri, ssl_context, buffer_size, connect_timeout)
         # nats-py creates a protocol but never gives it its transport. Without that, reading has no backpressure, and
-        # asyncio logs a warning when the server closes.
+        # asyncio logs a warning when nats-server closes.
         if self._io_writer is not None:
             transport = self._io_writer.transport
             if not transport.is_closing():
@@ -185,11 +185,12 @@ class _SocketTransport(TcpTransport):
         try:
             await super().drain()  # type: ignore[no-untyped-call]  # untyped in nats-py
         except OSError:
-            if not self._client.is_closed:  # if its last flush fails, nats-py never runs the close callbacks
+            if not self._client.is_closed:  # an error in the final flush would make nats-py skip its close callbacks
                 raise
 
     async def wait_closed(self) -> None:
-        # All waiters share one future. nats-py cancels its reconnect task, which may be one, before it waits itself.
+        # All waiters share one future, so cancelling any waiter would cancel the others. nats-py's `close` cancels its
+        # reconnect task, which may be waiting here, and then calls this method too.
         await asyncio.shield(super().wait_closed())  # type: ignore[no-untyped-call]  # untyped in nats-py
 
     def abort(self) -> None:
@@ -206,11 +207,11 @@ class HardenedClient(Nats):
 
     Args:
         nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
-            signs whatever the server sends.
+            signs whatever nats-server sends.
         ordered: Start the callbacks of different subscriptions in the order in which their messages arrived.
 
     Attributes:
-        server_info: The INFO that the server sent when the connection was opened.
+        server_info: The INFO that nats-server sent when the connection was opened.
 
     Raises:
         StartupError: The installed nats-py cannot be hardened.
@@ -222,7 +223,7 @@ class HardenedClient(Nats):
             raise _unsupported(f"it has no {', '.join(missing)}")
         self.server_info: dict[str, Any] = {}
         self._public_nkey = nkey
-        self._auth_configured = nkey is not None  # log in even if the server also accepts anonymous clients
+        self._auth_configured = nkey is not None  # log in even if nats-server also accepts anonymous clients
         self._parser = StrictParser(self, ordered=ordered)
         self._ps = self._parser
         self._socket = _SocketTransport(self)
@@ -236,7 +237,8 @@ class HardenedClient(Nats):
             raise  # certificate errors are also ValueErrors
         except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
             raise Error(f"nats: invalid server handshake: {error!r}") from error
-        # nats-server sends a PING during a slow login. nats-py takes that for the reply, and refuses every publish.
+        # nats-server sends a PING during a slow login. nats-py mistakes the PING for the login's reply, returns
+        # without being connected, and then refuses every publish.
         if not self.is_connected:
             await close(self)
             raise TimeoutError("nats: the server did not confirm the login in time")
@@ -248,7 +250,7 @@ class HardenedClient(Nats):
         self.options["reconnect_time_wait"] = _RECONNECT_DELAY
 
     async def flush(self, timeout: int = DEFAULT_FLUSH_TIMEOUT) -> None:
-        """Wait until the server has processed every earlier subscription and message.
+        """Wait until nats-server has processed every earlier subscription and message.
 
         nats-py writes its PING ahead of the commands that it has buffered, so its own flush does not confirm them.
 
@@ -262,7 +264,10 @@ class HardenedClient(Nats):
         await super().flush(timeout)
 
     def partial_bytes(self, subscription: Subscription) -> int:
-        """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
+        """Return how many bytes of the subscription's next message have arrived.
+
+        A growing number shows that a link is slow rather than dead.
+        """
         return self._parser.partial_bytes(subscription._id)
 
     def use_transport(self, transport: Transport) -> None:

@@ -1,1 +1,1 @@
-"""The client library. It does not trust the server, and verifies every record and frame itself."""
+"""The client library. It does not trust the node, and verifies every record and frame itself."""

@@ -1,8 +1,9 @@
-"""Identifies the last frame that a reader has passed, so that it notices when the server has gone back in time.
+"""Identifies the last frame that a reader has passed, so that the reader notices a rollback of the stream.
 
-After a disk snapshot is restored, new frames get the sequences of the lost ones. The server cannot know that, but a
-reader can: its frame is no longer stored with the same time. It then reads again from that time. A malicious server
-could use this to deliver old frames twice, so the checkpoint also bounds what was delivered by the signed timestamps.
+After a disk snapshot is restored, new frames get the sequences of the lost frames. The node cannot detect such a
+rollback, but a reader can: the checkpoint's frame is no longer stored with the same time. The reader then reads again
+from that time. A malicious node could fake a rollback to deliver old frames twice, so the checkpoint also keeps the
+latest signed timestamp among the delivered frames.
 """
 
 from typing import NamedTuple
@@ -19,10 +20,10 @@ class Checkpoint(NamedTuple):
     """A reader's place in the stream.
 
     Attributes:
-        sequence: The last frame passed, or 0. Until the first message, it may belong to another room.
-        stored_at: When the server stored that frame, in Unix microseconds.
+        sequence: The last frame passed, or 0. Until the first message, the frame may belong to another room.
+        stored_at: When the node stored that frame, in Unix microseconds.
         sent_at: The latest signed timestamp among the delivered frames.
-        before_rollback: What had been delivered when the server last went back in time.
+        before_rollback: What had been delivered before the stream's latest rollback.
     """
 
     sequence: int = 0
@@ -35,7 +36,7 @@ class Checkpoint(NamedTuple):
         return Checkpoint(sequence, stored_at, max(self.sent_at, sent_at), self.before_rollback)
 
     def roll_back(self) -> "Checkpoint":
-        """Return the checkpoint after the server has lost its frame."""
+        """Return the checkpoint after a rollback, with everything delivered so far recorded in `before_rollback`."""
         highest_sequence = max(self.sequence, self.before_rollback.sequence)
         return self._replace(before_rollback=Watermark(highest_sequence, self.sent_at))
 

@@ -21,7 +21,10 @@ from unibus.model.directory import Directory
 
 
 class ClientContext:
-    """Creates and connects the shared components. `replica` is synced; `rooms` is a live view of the open rooms."""
+    """Creates and connects the shared components.
+
+    `replica` must already have synced the directory. `rooms` is a live view of the open rooms.
+    """
 
     def __init__(
         self,
@@ -40,7 +43,7 @@ class ClientContext:
         self.identity = identity
         self.api = api
         self.finished_deliveries: deque[str] = deque(maxlen=1000)
-        """Tokens of deliveries that have ended. Each new delivery asks the server to replace one of them, which would
+        """Tokens of deliveries that have ended. Each new delivery asks the node to replace one of them, which would
         otherwise count against the user's limit until it expires after a minute.
         """
         self.replica = replica
@@ -66,8 +69,8 @@ class ClientContext:
     def connect_early(self, name: str) -> None:
         """Log in to NATS while a known room is being opened, and do not fetch the logs again afterwards.
 
-        A removal between the fetch and the login goes unnoticed. So this client may only send one message that is older
-        than the client itself, and hence than that removal.
+        A removal between the fetch and the login goes unnoticed. The caller may therefore send only one message, which
+        must have existed before the client was created, and so before any unnoticed removal.
         """
         store = self.trust_store
         self.access.early_rooms = {room for room in store.joined_rooms() if name in {room, store.get_room_name(room)}}
@@ -87,4 +90,4 @@ class ClientContext:
 
     def _on_node_demoted(self, node: URL) -> None:
         if node == self._locator.node:
-            self.connections.probe_connection()  # if the node's HTTP API failed, its broker may have failed too
+            self.connections.probe_connection()  # if the node's HTTP API failed, nats-server may have failed too

@@ -1,4 +1,7 @@
-"""Deletes messages: first their attachments, then with a record, so that an interrupted deletion can be repeated."""
+"""The steps of deleting messages.
+
+Attachments are deleted before the record that deletes their message, so that an interrupted deletion can be repeated.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -12,9 +15,9 @@ from unibus.model.room.deletions import Deletions
 
 
 async def delete_attachments(blobs: RoomBlobs, messages: Iterable[Message]) -> None:
-    """Delete the files that the messages' sender uploaded. Anyone can attach another member's file, which stays."""
+    """Delete each message's attachment if the message's sender uploaded it. Another member's file is kept."""
     for blob, sender in {(message.attachment.id, message.sender_id) for message in messages if message.attachment}:
-        # A bad attachment, or one that claims a newer format, must not protect its message.
+        # A bad attachment, or one that claims a newer format, must not prevent the deletion of its message.
         with suppress(NotFoundError, UpgradeRequiredError, VerificationError):
             if (await blobs.find(blob)).sender_id == sender:
                 await blobs.delete(blob)
@@ -27,7 +30,10 @@ def count_remaining(deletions: Deletions, message: Message) -> int:
 
 
 def build_deletion(deletions: Deletions, message: Message, *, whole_frame: bool) -> RoomDelete | None:
-    """Return the record that deletes a message, and its frame if no other remains. None means that it is done."""
+    """Return the record that deletes a message, or None if nothing is left to delete.
+
+    The record deletes the whole frame if `whole_frame` is set, or if the frame's other messages are already deleted.
+    """
     frame = frame_of(message)
     remaining = count_remaining(deletions, message)
     if not remaining or (deletions.hides(message.sender_id, message.id) and not whole_frame):

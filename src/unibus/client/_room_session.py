@@ -26,7 +26,7 @@ class RoomSession:
         self._context = context
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
-        self.result_readers: dict[asyncio.Task[None], Any] = {}  # by task; their class is in a higher layer
+        self.result_readers: dict[asyncio.Task[None], Any] = {}  # Any, because `_queues` is a higher layer
         self.sealer = FrameSealer(context, self.log)
         self.outbox = Outbox(context.connections, room_id, context.user, self.sealer, timeout=send_timeout)
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
@@ -38,14 +38,14 @@ class RoomSession:
         self._signals: RoomSignals | None = None
 
     def get_sent_keys(self, queue: str | None = None) -> SentKeys:
-        """Return the idempotency keys of a queue's jobs, or else those of ordinary messages."""
+        """Return the idempotency keys of a queue's jobs, or of ordinary messages if `queue` is None."""
         if queue not in self._sent_keys:
             self._sent_keys[queue] = SentKeys(self._send_timeout, queue)
         return self._sent_keys[queue]
 
     @property
     def signals(self) -> "RoomSignals":
-        """The room's signals, which are imported on first use."""
+        """The room's signals. Their module is imported on first use."""
         if self._signals is None:
             from unibus.client._signals.signals import RoomSignals
 

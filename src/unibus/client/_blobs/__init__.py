@@ -1,1 +1,1 @@
-"""Encrypted file transfer. The server never sees a key or plaintext."""
+"""Encrypted file transfer. The node never sees a key or plaintext."""

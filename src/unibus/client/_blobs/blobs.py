@@ -91,7 +91,7 @@ class RoomBlobs:
             parts = PartBuilder(part_source, journal)
             if not await asyncio.to_thread(parts.matches_journal):
                 # The file changed since the last attempt. Start over with a new blob key, because encrypting different
-                # content with the saved one would reuse nonces.
+                # content with the saved key would reuse nonces.
                 journal.discard()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
             blob = None
@@ -186,7 +186,7 @@ class RoomBlobs:
                     return
             except UnibusError as error:
                 # Completion is idempotent, so a transient failure is retried. A rejection is not: if the disk was full,
-                # the server has discarded the upload, and a retry would only report "upload not found".
+                # the node has discarded the upload, and a retry would only report "upload not found".
                 if not api.is_resumable(error):
                     raise
                 if not isinstance(error, ProxyTimeoutError):
@@ -201,7 +201,8 @@ class RoomBlobs:
         sender = await decryptor.find_sender(envelope, received_at)
         room = await decryptor.sync_to_epoch(epoch, received_at)
         if epoch not in room.epochs:
-            # The epoch is not in the log, so this raises: it tells a forged manifest from a record that is hidden.
+            # The epoch is not in the log, so `decrypt` raises. Its error says whether the manifest is forged or the
+            # node may be hiding a record.
             await decryptor.decrypt(unb64u(view.manifest), envelope, manifest_purpose(view.id), received_at)
         try:
             content = open_manifest(view, await self._context.keyring.get_key(room, epoch), room, sender)

@@ -119,7 +119,8 @@ class BlobDownload:
 
 async def download_blob(api: ControlApi, room: str, blob: Blob, path: Path, progress: TransferProgress) -> None:
     """Download `blob` to a new file at `path`. See `Room.get_blob` for the errors."""
-    partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # file names have 255 bytes, a character up to 4
+    # The name is truncated because a file name has at most 255 bytes, and a character takes up to 4 bytes.
+    partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")
     with open_partial(path, partial) as file:
         download = BlobDownload(blob, file)
         try:

@@ -1,6 +1,6 @@
 """Encrypts and verifies blob manifests, by the same rules as messages.
 
-The server is not trusted to pair a manifest with its blob: the signature covers the blob id, and the signer must have
+The node is not trusted to pair a manifest with its blob: the signature covers the blob id, and the signer must have
 had write access to the room.
 """
 
@@ -93,7 +93,7 @@ def open_manifest(view: BlobView, key: bytes, room: RoomState, sender: str) -> F
     """Verify a manifest's signature and decrypt it. `sender` is the user whose device its envelope names.
 
     Raises:
-        BlobInvalidError: It was not signed for this blob and room, or not by the reported uploader.
+        BlobInvalidError: The manifest was not signed for this blob and room, or not by the reported uploader.
         FrameDecryptionError: The signature is valid, but `key` does not decrypt it.
     """
     frame = unb64u(view.manifest)
@@ -115,7 +115,7 @@ def validate_manifest(
     """Validate a decrypted manifest. `accept` checks it like a message (see `FrameValidator`), and may raise.
 
     Raises:
-        BlobInvalidError: The manifest is malformed, or its size differs from the server's.
+        BlobInvalidError: The manifest is malformed, or its size differs from the node's.
         UpgradeRequiredError: The blob has a newer format.
     """
     envelope = read_envelope(unb64u(view.manifest))

@@ -57,7 +57,7 @@ class FileUploadJournal(UploadJournal):
                         self._persisted = True
 
     def _read(self) -> tuple[dict[str, object], bytes]:
-        """Return the header and the other lines. An invalid journal counts as none, but a newer one is an error."""
+        """Return the header and the other lines. An invalid journal is ignored, but a newer format is an error."""
         try:
             header, _, rest = self._path.read_bytes().partition(b"\n")
             return _FORMAT.parse(self._path, header, dict), rest
@@ -67,7 +67,7 @@ class FileUploadJournal(UploadJournal):
     def add(self, digest: bytes) -> None:
         """Record the next part and sync the journal to disk."""
         try:
-            self._read()  # a newer unibus may have replaced it
+            self._read()  # raises if a newer unibus has replaced the journal
             if not self._persisted:
                 self._create()
             with self._path.open("ab") as file:

@@ -1,6 +1,6 @@
-"""Uploads a blob's parts, resuming from the server's offset after an interruption.
+"""Uploads a blob's parts, resuming from the node's offset after an interruption.
 
-An upload fails after `STALL_TIMEOUT` seconds without progress, or if the server repeatedly loses acknowledged data.
+An upload fails after `STALL_TIMEOUT` seconds without progress, or if the node repeatedly loses acknowledged data.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from unibus.model.api.schemas import MAX_REQUEST_BYTES, BlobBegin, UploadView
 
 STALL_TIMEOUT = 60.0
 MAX_DATA_LOSSES = 3
-"""How often the server may lose acknowledged data. Without a limit it could make an upload run forever."""
+"""How often the node may lose acknowledged data. Without a limit it could make an upload run forever."""
 PART_SECONDS = 330.0
 """The daemon's own timeout for a part, plus time for a slow disk to sync it."""
 PART_TIMEOUT = aiohttp.ClientTimeout(total=PART_SECONDS, sock_connect=10.0)

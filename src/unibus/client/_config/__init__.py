@@ -1,1 +1,1 @@
-"""The files that say who and where a client is: identities and profiles."""
+"""A client's configuration files: identities and profiles."""

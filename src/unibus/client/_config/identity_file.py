@@ -47,7 +47,7 @@ def new_identity(path: Path | str) -> IdentityKeys:
 
 
 def replace_identity(path: Path) -> IdentityKeys:
-    """Generate an identity at `path`, after renaming the one there to `<name>.retired-<key>`.
+    """Generate an identity at `path`, after renaming the existing file to `<name>.retired-<key>`.
 
     Raises:
         KeyStoreError: A file cannot be renamed or written.
@@ -86,7 +86,7 @@ def write_private(path: Path, content: bytes) -> None:
 def state_path(identity_path: Path) -> Path:
     """Return the default state file for an identity file.
 
-    It is next to the identity, or in the user's state directory if the identity is a mounted secret or a pipe.
+    The file is next to the identity, or in the user's state directory if the identity is a mounted secret or a pipe.
     """
     adjacent = identity_path.with_name(identity_path.name + ".state")
     # Never abandon an existing state file: it pins the bus.

@@ -86,7 +86,7 @@ class Profile:
 
 
 def known_node_urls(profile: Profile) -> list[str]:
-    """Return the nodes in `url`, followed by the others of their cluster that the state file remembers."""
+    """Return the profile's node URLs, followed by the cluster's other nodes as saved in the state file."""
     nodes = NodePool(parse_urls(profile.url))
     nodes.restore_peers(TrustStore(profile.state_path).peers)
     return [format_url(node) for node in nodes]
@@ -246,12 +246,15 @@ def draft_profile(name: str | None, **overrides: Unpack[ProfileSettings]) -> Pro
 
 @contextmanager
 def note_options(arguments: Mapping[str, object]) -> Iterator[None]:
-    """Add a note to an error that advises a command: the options that correspond to these arguments of `connect`."""
+    """If an error in the block suggests a `unibus` command, add a note with the options that the command needs.
+
+    The options correspond to `arguments`, which are the arguments of `connect`.
+    """
     try:
         yield
     except UnibusError as error:
         given = {name.replace("_", "-"): value for name, value in arguments.items() if isinstance(value, str | Path)}
-        is_noted = hasattr(error, "__notes__")  # by a client that was opened inside this one's block
+        is_noted = hasattr(error, "__notes__")  # by a client that was opened inside this block
         if given and not is_noted and re.search(r"(?<!to) (run|see|with) `?unibus ", error.message):
             options = " ".join(f"--{name} {files.shell_quote(value)}" for name, value in given.items())
             error.add_note(f"To use this program's settings, add to the command: {options}")
@@ -293,11 +296,13 @@ def _parse_profile(name: str, members: dict[str, Any]) -> Profile:
 
 
 def _follow_move(saved: Profile) -> Profile:
+    """Correct the paths of a profile that was copied, with its files, from another home directory."""
     copies: dict[str, Any] = {}
     for field in _PATH_FIELDS:
         if copy := _find_copy(getattr(saved, field)):
             copies[field] = copy
-    # An identity that a profile names directly is no copy. It may be another user's, with the same file name.
+    # If a saved profile already refers to the identity file that was found, the file is not a copy. It may be another
+    # user's identity with the same file name.
     named = (_FORMAT.load(_profile_path(name), lambda members: members.get("identity")) for name in _saved_names())
     if not copies or ("identity" in copies and str(copies["identity"]) in named):
         return saved
@@ -310,7 +315,10 @@ def _follow_move(saved: Profile) -> Profile:
 
 
 def _find_copy(path: Path | None) -> Path | None:
-    """Return this home's copy of an unreadable file in one of unibus's directories in another home, on any system."""
+    """If `path` is unreadable, return the corresponding file in this user's unibus directories, or None.
+
+    `path` must be in a unibus directory of another home directory, which may be from another operating system.
+    """
     if not path or os.access(path, os.R_OK):
         return None
     match = _IN_OWN_DIRECTORY.search(str(path).replace("\\", "/"))
@@ -369,7 +377,7 @@ def _find_config_dir() -> Path | None:
 
 
 def _has_config_dir() -> bool:
-    """Return whether saved profiles are within reach. A service may have no access to any home directory."""
+    """Return whether the configuration directory is accessible. A service may have no access to any home directory."""
     return (directory := _find_config_dir()) is not None and os.access(directory, os.X_OK)
 
 

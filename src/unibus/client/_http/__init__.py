@@ -1,1 +1,1 @@
-"""Signed HTTP requests to the control plane, with retries and failover."""
+"""Signed HTTP requests to a bus's nodes, with retries and failover."""

@@ -1,4 +1,4 @@
-"""The control plane client: sends signed HTTP requests and converts problem details to exceptions.
+"""The client of the daemon's HTTP API: sends signed requests and converts problem details to exceptions.
 
 Every call is idempotent (a node responds to a duplicate record as it did the first time), so after a transient failure
 it is signed again and retried, on any node, until the timeout. Two calls are pinned to one node: creating a bus,
@@ -88,7 +88,7 @@ class ControlApi:
         self._session = SignedSession(key, clock, timeout, tls)
         self._bus_by_node: dict[URL, str] = {}
         self._audit_node: URL | None = None
-        self._unused_view: tuple[URL, BusView, float] | None = None  # with its node and expiry
+        self._unused_view: tuple[URL, BusView, float] | None = None  # node, `get_bus` response, expiry time
         self.bus: str | None = None
         self.public_url: str | None = None
         """The URL that a single node advertises. It is unverified."""
@@ -217,7 +217,10 @@ class ControlApi:
         return await self.call(AuditPage, "GET", target, pinned_node=self._audit_node)
 
     async def list_rooms(self, after: str, name: str = "", *, former: bool = False) -> RoomsPage:
-        """Fetch a page of the ids of this identity's accepted rooms, only those called `name`, or `former` ones too."""
+        """Fetch a page of the ids of this identity's accepted rooms.
+
+        `name` restricts the page to rooms with that name. `former` includes rooms that this identity is no longer in.
+        """
         query = {key: value for key, value in (("after", after), ("name", name), ("former", former and "1")) if value}
         return await self.call(RoomsPage, "GET", URL("/v1/rooms") % query)
 
@@ -353,12 +356,12 @@ class ControlApi:
         node: URL,
         timeout: aiohttp.ClientTimeout | None,
     ) -> T:
-        """Make one attempt, and tell a node that is still being restored from one that serves another bus."""
+        """Make one attempt, and distinguish a node that is being restored from a node that serves another bus."""
         try:
             return await attempt(node, timeout)
         except WrongBusError as error:
             if self.nodes.can_fail_over:
-                self._bus_by_node.pop(node, None)  # `_verify_node` finds out which it is in the next round
+                self._bus_by_node.pop(node, None)  # `_verify_node` asks for the node's bus again in the next round
                 raise UnreachableError(f"{node}: {error.message}") from error
             view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
             if view.bus is None:

@@ -1,4 +1,4 @@
-"""Bus ids. A node only claims one; the directory's first record proves it."""
+"""Bus ids. The id that a node reports is unverified: only the directory's first record proves a bus's id."""
 
 from yarl import URL
 
@@ -18,7 +18,7 @@ def claimed_bus_id(view: BusView) -> str:
 
 
 def uninitialized_node_error(node: URL) -> UnreachableError:
-    """Return the error for a node that has no bus, although one is known to exist. It is transient during a restore."""
+    """Return the error for a node that should have a bus but has none. The error is transient during a restore."""
     return UnreachableError(f"{node} has no bus yet; wait if it is being restored, or check its URL and its disk")
 
 

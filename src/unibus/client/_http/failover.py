@@ -23,8 +23,9 @@ from unibus.client._http.nodes import NodePool
 from unibus.errors import CertificateRejectedError, RateLimitedError, UnavailableError, UnibusError, VerificationError
 
 CONNECT_TIMEOUT = 2.0
+"""Seconds to connect to one node in the first round of failover, doubled in each later round."""
 READ_TIMEOUT = 4.0
-"""Per-node timeouts in the first round of failover. They double with each round."""
+"""Seconds to wait for data from one node in the first round of failover, doubled in each later round."""
 MAX_ROUND_DELAY = 0.5
 """Maximum seconds between rounds. It is short so that clients notice the end of a leader election quickly."""
 
@@ -73,7 +74,8 @@ class RetryState:
     def record_failure(self, node: URL, error: UnibusError) -> float | None:
         """Record a failure and return the seconds until the next attempt, or None to give up."""
         kind = classify_failure(error)
-        rank = _rank(error), node in self._nodes.configured  # the nodes behind a proxy may never be reachable
+        # Prefer a configured node's error, because advertised nodes behind a proxy may never be reachable.
+        rank = _rank(error), node in self._nodes.configured
         if kind is FailureKind.FINAL or rank >= self._best_rank:
             self.best_error = error
             self._best_rank = rank

@@ -1,10 +1,11 @@
 """Parses node URLs and keeps them in failover order.
 
-A failed node moves to the end, so a client stays with one that works. Nodes that the server advertises must not weaken
+A failed node moves to the end, so a client stays with a node that works. Advertised nodes must not weaken
 security: they come after the configured nodes, must use the same scheme, and may be local only if a configured node is.
 
-Across runs, a client remembers the *peers* that the last responding node named, and asks its configured nodes first. So
-no server can keep a client from a working configured node, or stay in the list once that node no longer names it.
+Across runs, a client remembers the *peers* that the last responding node named, and asks its configured nodes first. A
+malicious peer therefore cannot keep a client away from a working configured node, and is forgotten once the configured
+node no longer advertises the peer.
 """
 
 import re

@@ -14,7 +14,7 @@ from unibus.model.records import Record, read_records
 
 @dataclass(frozen=True, slots=True)
 class LogPage:
-    """Parsed records and the head that the server reports. `records` ends at the first parse error, if any."""
+    """Parsed records and the head that the node reports. `records` ends at the first parse error, if any."""
 
     records: Sequence[Record | UnibusError]
     head: Head

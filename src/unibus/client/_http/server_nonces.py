@@ -1,7 +1,7 @@
-"""Caches the nonces that nodes issue. With one, a node can detect replays in memory, without a disk write.
+"""Caches the nonces that nodes issue. A node detects replays of a request with such a nonce without a disk write.
 
 A nonce is untrusted input that goes into a signature, so its format is checked strictly. Entries expire, because a
-nonce from before a restart costs an extra request. The cache is bounded, because servers can advertise any addresses.
+nonce from before a restart costs an extra request. The cache is bounded, because nodes can advertise any addresses.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,7 +16,7 @@ T = TypeVar("T")
 NONCE_TTL = 60.0
 """Seconds for which a nonce is used. An idle node accepts it for twice as long."""
 REJECTION_COOLDOWN = 10.0
-"""Seconds without nonces for an address that rejected one: it may be a load balancer."""
+"""Seconds for which `get` returns no nonce after a rejection, because the address may be a load balancer."""
 MAX_ADDRESSES = 100
 
 

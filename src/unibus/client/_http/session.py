@@ -178,7 +178,7 @@ class SignedSession:
         timeout: aiohttp.ClientTimeout | None = None,
         prehashed: PrehashedBody | None = None,
     ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
-        """Send one request. If the node rejects its own cached nonce, sign the request again without it.
+        """Send one request. If the node rejects the cached server nonce, sign and send again without that nonce.
 
         Args:
             node: The node's base URL.
@@ -265,7 +265,7 @@ class SignedSession:
 
 
 def _was_signed_during_cooldown(error: UnibusError, created: int) -> bool:
-    """Return whether a signature is stale although the clocks agree, so that a later one will be accepted.
+    """Return whether a signature is stale although the clocks agree, so that a new signature will be accepted.
 
     That happens to a request that is in flight when a restore's cooldown ends, and to a client whose clock is behind.
     """
@@ -285,7 +285,7 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
     """Read a response body.
 
     Raises:
-        VerificationError: It exceeds the limit on bytes or JSON items.
+        VerificationError: The body exceeds the limit on bytes or JSON items.
     """
     body = bytearray()
     async for chunk in response.content.iter_any():
@@ -308,7 +308,7 @@ def describe_response(response: aiohttp.ClientResponse) -> str:
     # A forward proxy cannot respond inside a TLS tunnel.
     if proxy and url.scheme == "http" and (status in {401, 403, 407} or status >= 500):
         fix = _suggest_proxy_fix(url, status)
-        if status != 407:  # the others can also come from the node's reverse proxy
+        if status != 407:  # the other statuses can also come from the node's reverse proxy
             fix += f"; otherwise, {_suggest_fix(url, status)}"
     else:
         fix = _suggest_fix(url, status)

@@ -36,7 +36,7 @@ MAX_REPLY_BYTES = 4096
 MAX_ANNOUNCEMENT_BYTES = 8192
 MAX_BUFFERED_BYTES = 256 * 1024
 MAX_OPENING_DELIVERIES = 16
-"""A node handles a user's requests largely one by one, so more would time out in its queue, or be refused."""
+"""Limit for delivery requests in flight, because a node queues a user's requests and more would time out or fail."""
 _PERMISSION_VIOLATION = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 T = TypeVar("T")
@@ -58,7 +58,7 @@ def parse_reply(data: bytes, max_bytes: int = MAX_REPLY_BYTES) -> object:
     """Parse a JSON reply or announcement.
 
     Raises:
-        InvalidInputError: It is malformed, or too large. Parsing a maximum-size NATS message could exhaust memory.
+        InvalidInputError: `data` is malformed or exceeds `max_bytes`. Parsing a huge message could exhaust memory.
     """
     if len(data) > max_bytes:
         raise InvalidInputError(f"server response exceeds {max_bytes} bytes")
@@ -66,7 +66,7 @@ def parse_reply(data: bytes, max_bytes: int = MAX_REPLY_BYTES) -> object:
 
 
 class NatsClient(nats_compat.HardenedClient):
-    """A NATS client that signs only nonces. Given a seed, nats-py would sign anything that the server sends."""
+    """A NATS client that signs only nonces. Given a seed, nats-py would sign anything that nats-server sends."""
 
     msg_class = _TimestampedMsg
 
@@ -84,10 +84,10 @@ class NatsClient(nats_compat.HardenedClient):
         self.use_transport(self._websocket)
 
     def sign_nonce(self, nonce: str) -> bytes:
-        """Return the base64 signature of the server's nonce.
+        """Return the base64 signature of nats-server's nonce.
 
         Raises:
-            VerificationError: The server sent something other than a nonce.
+            VerificationError: nats-server sent something other than a nonce.
         """
         try:
             return b64encode(self._key.sign_nonce(nonce.encode()))
@@ -95,7 +95,7 @@ class NatsClient(nats_compat.HardenedClient):
             raise VerificationError(error.message) from error
 
     async def listen(self, subject: str, handler: Callable[[Msg], None]) -> Subscription:
-        """Subscribe with a synchronous handler. It cannot fall behind, so nats-py's queue needs no limit."""
+        """Subscribe with a synchronous handler, which cannot fall behind, so nats-py's queue needs no limit."""
 
         async def callback(msg: Msg) -> None:
             handler(msg)
@@ -118,14 +118,14 @@ class BrokerConnection:
     Attributes:
         nats: The underlying client.
         inbox: Subject prefix for acknowledgements.
-        rooms: Rooms whose signals it may subscribe to, according to the local logs.
-        writable_rooms: Rooms that it may also publish to.
+        rooms: Rooms whose signals the connection may subscribe to, according to the local logs.
+        writable_rooms: Rooms that the connection may also publish to.
         closed: Set when the connection has closed.
-        lame_duck: Set when the server announces its shutdown.
+        lame_duck: Set when nats-server announces its shutdown.
         replacement_needed: Set when a task is waiting for a room that this connection does not cover.
         used_rooms: Rooms that have used this connection.
         opening_slots: Limits the delivery requests in flight.
-        closed_locally: Whether the client closed it on purpose.
+        closed_locally: Whether the client closed the connection on purpose.
         socket_error: The last network error.
     """
 
@@ -151,7 +151,7 @@ class BrokerConnection:
         return room in (self.writable_rooms if write else self.rooms) and not self._denied[room].is_set()
 
     def mark_denied(self, room: str) -> None:
-        """Record that the broker denied an operation in `room`, so the assumed permissions are out of date."""
+        """Record that nats-server denied an operation in `room`, so the assumed permissions are out of date."""
         self._denied[room].set()
 
     async def on_error(self, error: Exception) -> None:
@@ -164,7 +164,7 @@ class BrokerConnection:
             self.mark_denied(violation[1])
 
     async def wait_unusable(self, room: str) -> None:
-        """Wait until the connection closes or the broker denies an operation in `room`."""
+        """Wait until the connection closes or nats-server denies an operation in `room`."""
         await wait_first(self.closed.wait(), self._denied[room].wait())
 
     async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
@@ -173,7 +173,12 @@ class BrokerConnection:
 
     @contextmanager
     def track_delivery_request(self) -> Iterator[Callable[[], int]]:
-        """Enclose a delivery request. Yield a function that counts the replies to those that were sent before it."""
+        """Count a delivery request as in flight for the duration of the block.
+
+        Yields:
+            A function that returns how many delivery requests have received a reply since the block began, up to the
+            number that were in flight then. A growing count shows that the node is working through its queue.
+        """
         ahead = self._deliveries_opening
         answered = self._deliveries_answered
         self._deliveries_opening += 1
@@ -202,10 +207,10 @@ class BrokerConnection:
     async def wait_writable(self, timeout: int) -> None:
         """Apply backpressure after a publish that has no acknowledgement.
 
-        If the send buffer is full, this waits up to `timeout` seconds for the server.
+        If the send buffer is full, this waits up to `timeout` seconds for nats-server.
 
         Raises:
-            nats.errors.Error: The connection closed, or the server did not respond in time.
+            nats.errors.Error: The connection closed, or nats-server did not respond in time.
         """
         await asyncio.sleep(0)  # nats-py writes from its own task
         while self.nats.pending_data_size > MAX_BUFFERED_BYTES:
@@ -240,12 +245,12 @@ async def open_connection(
 ) -> BrokerConnection:
     """Connect with permissions for `rooms`, and subscribe `on_event` to announcements.
 
-    `proxy` applies to a WebSocket address. `on_challenge` is called when the server asks for the login.
+    `proxy` applies to a WebSocket address. `on_challenge` is called when nats-server asks for the login.
 
     Raises:
-        nats.errors.Error: The broker rejected the connection.
-        OSError: The broker is unreachable or timed out.
-        VerificationError: The broker's certificate or nonce is invalid.
+        nats.errors.Error: nats-server rejected the connection.
+        OSError: nats-server is unreachable or timed out.
+        VerificationError: nats-server's certificate or nonce is invalid.
     """
     connection = BrokerConnection(login, rooms, writable_rooms)
     nats = connection.nats
@@ -279,7 +284,7 @@ async def open_connection(
             error_cb=connection.on_error,
             lame_duck_mode_cb=on_lame_duck,
             tls=tls,
-            # Otherwise a forged plaintext INFO could claim that the server has no TLS.
+            # Otherwise a forged plaintext INFO could claim that nats-server has no TLS.
             tls_handshake_first=tls is not None,
         )
         await nats.listen(events(login.user), on_event)

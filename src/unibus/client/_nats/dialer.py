@@ -89,7 +89,7 @@ def nats_addresses(
 
 
 class BrokerLocator:
-    """Finds the NATS addresses of the current node. `node` is the one that it asked last."""
+    """Finds the NATS addresses of the current node. `node` is the node that `locate` last found."""
 
     def __init__(self, api: ControlApi, follower: LogFollower, flusher: StateFlusher, *, allow_plaintext: bool) -> None:
         self._api = api
@@ -104,7 +104,11 @@ class BrokerLocator:
         return len(self._api.nodes)
 
     async def locate(self) -> list[NatsAddress]:
-        """Return the addresses, the preferred one first, and tell the follower whether they are authenticated."""
+        """Return the node's NATS addresses, with the preferred address first.
+
+        Also tell the log follower whether announcements from these addresses are authenticated as strongly as HTTP
+        responses, so that the follower may use the records in the announcements.
+        """
         self.node, view = await self._api.locate()
         addresses = nats_addresses(
             self.node,
@@ -148,7 +152,7 @@ class Dialer:
         running: dict[asyncio.Task[BrokerConnection], NatsAddress] = {}
         try:
             while untried or running:
-                # A server that has answered is reachable but busy, and a second login would add to its load.
+                # A nats-server that has sent its nonce is reachable but busy, and a second login would add to its load.
                 if untried and self._challenged.isdisjoint(running.values()):
                     address = untried.pop(0)
                     self._errors[address] = TimeoutError()
@@ -169,17 +173,18 @@ class Dialer:
         finally:
             await _abandon(running.keys())
         # The caller stops reconnecting after a verification error, and does not check for a revocation after a timeout.
-        # Raise one of those only if no address failed in another way.
+        # Raise either kind of error only if no address failed in another way.
         raise min(
             self._errors.values(), key=lambda error: (isinstance(error, VerificationError), is_overload_error(error))
         )
 
     async def _attempt(self, address: NatsAddress) -> BrokerConnection:
         connection = await self._connect(address, lambda: self._challenged.add(address))
-        # Our servers always send a nonce. Behind port forwarding, the advertised port may lead to an unrelated server.
         if (task := asyncio.current_task()) and task.cancelling():  # nats-py swallowed the cancellation
             await connection.close()
             raise asyncio.CancelledError
+        # A node's nats-server always sends a nonce. Behind port forwarding, the advertised port may lead to an
+        # unrelated nats-server.
         if "nonce" not in connection.nats.server_info:
             await connection.close()
             raise ConnectionError("this nats-server does not belong to a bus; check the daemon's --nats-advertise")
@@ -210,6 +215,7 @@ def describe_failure(address: NatsAddress, error: Exception) -> str:
 def is_overload_error(error: Exception) -> bool:
     """Return whether a connection attempt timed out before it was authenticated.
 
-    That says nothing about this identity's access, and checking it over HTTP would add load during a reconnect storm.
+    A timeout does not suggest that this identity has lost access, and checking the identity's access over HTTP would
+    add load during a reconnect storm.
     """
     return isinstance(error, TimeoutError) or _AUTH_TIMEOUT_MESSAGE in str(error).lower()

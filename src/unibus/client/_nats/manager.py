@@ -53,7 +53,7 @@ TIME_SLICE_PER_ROOM = 0.01  # minimum lifetime of a connection per room using it
 PROBE_TIMEOUT = 2
 FAILOVER_TIMEOUT = 6.0  # seconds without any reply before trying another node
 OFFLINE_WARNING_DELAY = 15.0  # seconds; longer than a node restart
-LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from a stopping server
+LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from a stopping nats-server
 
 log = logging.getLogger("unibus.client")
 
@@ -199,10 +199,10 @@ class ConnectionManager:
 
     @property
     def rooms(self) -> tuple[str, ...]:
-        """The rooms for the next connection: pinned, then awaited, then previously used ones.
+        """The rooms for the next connection: pinned rooms, rooms that `acquire` waits for, then rooms used earlier.
 
-        If they do not all fit, the most and the least recently used are preferred. A program that cycles through its
-        rooms needs the least recent next, so plain LRU would reconnect for every room.
+        If the rooms used earlier do not all fit, the most and the least recently used are preferred. A program that
+        cycles through its rooms needs the least recently used room next, so plain LRU would reconnect for every room.
         """
         used_rooms = chain(islice(reversed(self._rooms), MAX_ROOMS_PER_CONNECTION // 2), self._rooms)
         candidates = dict.fromkeys([*self._pinned_rooms, *self._waiters.values(), *used_rooms])
@@ -305,7 +305,7 @@ class ConnectionManager:
             if loop.time() - connected_at >= STABLE_CONNECTION_SECONDS:
                 backoff = backoff_delays()
             if closed and not connection.closed_locally:
-                # Avoid a reconnect storm, and a busy loop if the server accepts and then drops connections.
+                # Avoid a reconnect storm, and a busy loop if nats-server accepts and then drops connections.
                 await asyncio.sleep(next(backoff))
 
     def diagnose(self, failure: str) -> Advice:
@@ -324,7 +324,11 @@ class ConnectionManager:
             self._warning_timer = None
 
     async def _wait_until_replacement_due(self, connection: BrokerConnection, connected_at: float) -> bool:
-        """Return True when the connection closes, or False when its time slice ends and other rooms are waiting."""
+        """Wait until a new connection is needed, and return whether `connection` is closed by then.
+
+        The connection stays open if it is replaced only because its time slice has ended and other rooms are waiting.
+        If nats-server announces its shutdown and there is another node, the connection is closed after a random delay.
+        """
         waiters = [
             asyncio.ensure_future(event.wait())
             for event in (connection.closed, connection.lame_duck, connection.replacement_needed)

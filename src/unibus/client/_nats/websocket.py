@@ -37,7 +37,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
             proxy=None if proxy is None else str(proxy),
             additional_headers=CLIENT_HEADER,
             compression=None,
-            ping_interval=None,  # NATS has its own
+            ping_interval=None,  # the NATS protocol has its own pings
             max_size=MAX_MESSAGE_BYTES,
         )
     except ssl.SSLCertVerificationError as error:

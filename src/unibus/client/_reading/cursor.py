@@ -14,7 +14,10 @@ RESTORED = "the bus was restored from a backup or lost data"
 
 
 class RewindRange(NamedTuple):
-    """Start about `frames` frames or `size` bytes before sequence `after`, and stop at `through`. None is the end."""
+    """A range of history that starts about `frames` frames or `size` bytes before sequence `after`.
+
+    The range ends with sequence `through`. For both sequences, None means the end of the room.
+    """
 
     after: int | None
     frames: int
@@ -23,10 +26,14 @@ class RewindRange(NamedTuple):
 
 
 class DeliveryReply(NamedTuple):
-    """A delivery's start, the stream's numbering and the room's last frame.
+    """The daemon's reply to a delivery request.
 
-    `stored_at` is when frame `start` was stored. It is set only if the request's checkpoint was missing or lost.
-    `log` is the sequence of the room's last record, or 0.
+    Attributes:
+        start: The sequence after which the delivery starts.
+        numbering: Converts JetStream's sequences to the sequences of frames.
+        last: The sequence of the room's last frame, if the reply has it.
+        stored_at: When frame `start` was stored. Set only if the request had no checkpoint, or its frame was lost.
+        log: The sequence of the room's last record, or 0.
     """
 
     start: int
@@ -44,7 +51,12 @@ class Start(NamedTuple):
 
 
 class Opening(NamedTuple):
-    """What a new delivery revealed: the start if it changed, and each loss as (next sequence, cause)."""
+    """The result of opening a delivery.
+
+    Attributes:
+        start: Where reading begins. Set only for the first delivery, and after a rollback.
+        losses: For each place where the bus may have lost frames: the next sequence, and the cause.
+    """
 
     start: Start | None
     losses: list[tuple[int, str]]
@@ -61,7 +73,7 @@ class ReadCursor:
         self._after = max(0, self._since.sequence - 1) if isinstance(self._since, Position) else None
         self._moved = False  # whether the checkpoint has advanced since the start
         self._end: int | None = None  # the room's last frame when reading began, if not following
-        self._remaining: int | None = None  # frames left of those that were stored when reading began
+        self._remaining: int | None = None  # unread frames that were already stored when reading began
         self._last_discontinuity = 0
 
     @property
@@ -89,7 +101,7 @@ class ReadCursor:
 
         Raises:
             FrameMissingError: The delivery starts elsewhere. The cursor is unchanged, so another node can be tried.
-            VerificationError: The server did not rewind.
+            VerificationError: The node did not rewind.
         """
         losses = []
         rolled_back = reply.stored_at is not None and self.checkpoint.sequence > 0

@@ -1,7 +1,7 @@
 """Verifies and decrypts a room's frames, fetching the keys and records that they refer to.
 
 Messages and signals use separate instances, because their replay checks are separate. `FRAME_ERRORS` from `decrypt`,
-and errors from `accept`, mean that one frame is bad. Errors from `catch_up` mean that the server is at fault.
+and errors from `accept`, mean that one frame is bad. Errors from `catch_up` mean that the node is at fault.
 
 `received_at` is a frame's arrival time (`time.monotonic`), if known. A log that was synced after that time already has
 every record that the frame can refer to, so it is not fetched again.
@@ -99,7 +99,7 @@ class FrameDecryptor:
             The content, or None if the frame predates this identity's membership and history is not shared.
 
         Raises:
-            VerificationError: The frame (see `FRAME_ERRORS`) or the server's log is invalid.
+            VerificationError: The frame (see `FRAME_ERRORS`) or the node's log is invalid.
             NotFoundError: This identity is no longer a member.
         """
         room = await self.sync_to_epoch(envelope.epoch, received_at)
@@ -188,7 +188,7 @@ class FrameDecryptor:
 
 
 def check_publisher(subject: str, expected: str) -> None:
-    """Check that a frame arrived on its signer's subject, to which the broker lets nobody else publish.
+    """Check that a frame arrived on its signer's subject, to which nats-server lets nobody else publish.
 
     Otherwise any member could replay another member's frame to a reader who has not seen it.
     """

@@ -1,8 +1,8 @@
 """State machine for a delivery: one reader's subscription to a room, fed by a JetStream push consumer.
 
-The consumer pushes a room's frames in stream order, without acknowledgements, along with heartbeats and flow control
-requests. A flow control request is replied to once everything before it is processed. After a gap in the consumer
-sequence or missed heartbeats, the delivery must be reopened from the last processed frame.
+The consumer pushes a room's frames in stream order, without acknowledgements, along with idle heartbeats and flow
+control requests. The reader replies to a flow control request once all earlier frames are processed. After a gap in the
+consumer sequence or missed idle heartbeats, the delivery must be reopened from the last processed frame.
 """
 
 import re
@@ -23,7 +23,8 @@ _NUMBER = re.compile(r"[0-9]{1,20}")
 class DeliveredFrame:
     """A frame to process.
 
-    `pending` is the number of later frames that were stored when it was sent. `stored_at` is in Unix microseconds.
+    `pending` is the number of later frames that were already stored when the consumer pushed this frame. `stored_at`
+    is in Unix microseconds.
     """
 
     sequence: int
@@ -56,7 +57,7 @@ DeliveryAction = DeliveredFrame | FlowControlReply | Reopen | Idle | None
 
 
 class DeliveryState:
-    """Tracks a delivery's sequences. `last_sequence` is that of the last frame returned."""
+    """Tracks a delivery's sequences. `last_sequence` is the sequence of the last frame returned."""
 
     def __init__(self, after: int, numbering: Numbering = CONTINUOUS) -> None:
         self.numbering = numbering

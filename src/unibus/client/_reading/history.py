@@ -1,12 +1,13 @@
 """Reads a page of a room's history.
 
-The server cannot see how many messages an encrypted frame holds, so it rewinds by a number of frames. If those hold too
-few messages, the read starts again further back. A page thus always comes from one forward pass, and gets the same
+The node cannot see how many messages an encrypted frame holds, so it rewinds by a number of frames. If the frames hold
+too few messages, the read starts again further back. A page thus always comes from one forward pass, and gets the same
 order, gap and replay checks as any other read.
 
-Messages with a `kind` never fill a page, so each sender has a budget for them. Beyond it, their frames that begin with
-one are not parsed, and deleted messages do not count as a beginning. At twice the budget the search ends, but only once
-it has found a message: callers take an empty page for an empty room, and would process the whole history again.
+*Hidden* messages, which have a `kind`, do not count towards a page, so a flood of them could make the search very long.
+Each sender therefore has a budget for hidden messages. Once a sender exceeds the budget, the search skips each of the
+sender's frames whose first undeleted message is hidden. At twice the budget the search ends, but only if it has found
+a message: callers take an empty page for an empty room, and would process the whole history again.
 """
 
 from collections import defaultdict, deque
@@ -38,6 +39,7 @@ class _HiddenMessages:
         self.reports: dict[str, RejectedFrame] = {}  # for each sender's latest skipped frame
 
     def skip_frame(self, sequence: int, sender: str, handle: str, messages: Sequence[bytes]) -> bool:
+        """Charge the sender for a frame of hidden messages, and return whether the frame exceeds the budget."""
         block = split_headers(messages[0])[0] if messages else None
         if block is None or block.kind is None:
             return False
@@ -91,7 +93,8 @@ async def read_page(
                             page_bytes += message.footprint
                         while len(page) > limit or (page and 0 < max_bytes <= page_bytes - page[0].footprint):
                             page_bytes -= page.popleft().footprint
-        # The server ignores `size` for many frames, so a page that is bounded by bytes asks for more only if it must.
+        # The node ignores `size` when asked for many frames. With `max_bytes`, therefore, ask for more frames only if
+        # this pass read less than `size`.
         has_enough_frames = max_bytes and bytes_read >= size
         frames *= 1 if has_enough_frames else _GROWTH
         size *= _GROWTH

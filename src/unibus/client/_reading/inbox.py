@@ -1,7 +1,7 @@
 """A bounded queue with an idle timeout, for the messages of a delivery.
 
-Flow control keeps an honest broker below the size limit. Messages beyond it are dropped, and the reader detects the
-gap.
+Flow control keeps an honest nats-server below the size limit. Messages beyond the limit are dropped, and the reader
+detects the gap.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ class Inbox:
         self._get_partial_bytes: Callable[[], int] | None = None
 
     def watch_transfer(self, get_partial_bytes: Callable[[], int]) -> None:
-        """Count it as activity when the received part of an incomplete message grows."""
+        """Postpone the idle timeout while `get_partial_bytes` shows that a large message is still arriving."""
         self._get_partial_bytes = get_partial_bytes
 
     def put(self, msg: Msg | None) -> None:
@@ -73,7 +73,8 @@ class Inbox:
         """Await `request` for as long as the delivery keeps receiving data, or earlier requests get their replies.
 
         A delivery starts before its request is replied to, so on a slow link the reply can be queued behind megabytes.
-        And a node handles a user's requests one by one, so giving up on a queue that moves would only make it longer.
+        A node also handles a user's requests one by one. While `count_answered` grows, the node is working through its
+        queue, and a retry would only make the queue longer.
 
         Raises:
             TimeoutError: Nothing arrived for `idle_timeout` seconds.

@@ -62,7 +62,7 @@ MAX_REOPEN_DELAY = 1.0  # seconds
 
 
 class Batch(NamedTuple):
-    """One frame's messages, or the start: first when reading begins, and again if the server goes back in time."""
+    """Either one frame's messages, or where reading starts. The start comes first, and again after a rollback."""
 
     start: Start | None = None
     messages: Iterable[Message] = ()
@@ -83,7 +83,7 @@ class RoomReader:
     """
 
     skip_frame: Callable[[int, str, str, Sequence[bytes]], bool] | None = None
-    """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to leave it out."""
+    """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to skip the frame."""
 
     def __init__(
         self,
@@ -153,7 +153,7 @@ class RoomReader:
                 self._context.finished_deliveries.append(self._token)
 
     async def _events(self) -> AsyncGenerator[Opening | DeliveredFrame | Idle, None]:
-        """Yield each delivery's opening, frames and idle notices, and open another when it ends."""
+        """Yield each delivery's opening, frames and idle notices, and open a new delivery when one ends."""
         backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
         lagging_nodes = 0
         deadline = None
@@ -182,7 +182,7 @@ class RoomReader:
                         async for frame in frames:
                             yield frame
                 if not connection.closed.is_set():
-                    await asyncio.sleep(next(backoff))  # the server must not be able to cause a busy loop
+                    await asyncio.sleep(next(backoff))  # the node must not be able to cause a busy loop
             except FrameMissingError:
                 # This node may be lagging. Try each node once before failing.
                 lagging_nodes += 1
@@ -196,7 +196,7 @@ class RoomReader:
                 await asyncio.sleep(next(backoff))
 
     def _outage_deadline(self) -> float | None:
-        """Return the loop time at which to give up if an outage starts now. A follower never does."""
+        """Return the loop time at which to give up if an outage starts now, or None with `follow`."""
         return None if self._follow else asyncio.get_running_loop().time() + self._context.api.timeout
 
     async def _acquire(self, deadline: float | None) -> BrokerConnection:
@@ -209,7 +209,7 @@ class RoomReader:
         )
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
-        """Check a denied delivery against the room's log, and return if it is worth a retry.
+        """Check a denied delivery against the room's log, and raise unless a retry may succeed.
 
         Raises:
             NotFoundError: This identity is no longer a member.
@@ -260,7 +260,7 @@ class RoomReader:
 
     def _report_loss(self, sequence: int, cause: str) -> None:
         message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
-        # A discontinuity is what the server says about itself. A rollback is what this reader has found out.
+        # The node reports a restore as a discontinuity. A rollback has none, because only the reader can detect it.
         extra = {"discontinuity": sequence - 1} if cause == RESTORED else {}
         self._on_rejected(RejectedFrame(self._room, sequence, None, BusRestoredError(message, **extra)))
 
@@ -271,7 +271,7 @@ class RoomReader:
         watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
         try:
             if self._cursor.is_at_end(state.last_sequence):
-                yield Idle(state.last_sequence)  # without waiting for a heartbeat
+                yield Idle(state.last_sequence)  # without waiting for the consumer's idle heartbeat
             while True:
                 started_at = self._clock()
                 action = None
@@ -313,10 +313,10 @@ class RoomReader:
                 if _has_passed(deadline):
                     raise
             else:
-                if self._cursor.checkpoint.sequence != frame.sequence:  # the frame had nothing for us
+                if self._cursor.checkpoint.sequence != frame.sequence:  # the frame was rejected or skipped
                     self._cursor.advance(frame.sequence, frame.stored_at)
                 return messages
-            # The control plane is temporarily unavailable. Retry instead of skipping the frame.
+            # The node's HTTP API is temporarily unavailable. Retry instead of skipping the frame.
             await asyncio.sleep(next(backoff))
 
     async def _process(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
@@ -411,7 +411,7 @@ class RoomReader:
                 return
             self._unreadable_epochs.add(error.extra["epoch"])
         publisher = frame.subject.rpartition(".")[2]
-        # The original's traceback would keep the frame in memory.
+        # Copy the error, because its traceback would keep the frame in memory.
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error), publisher))
 
     async def _report_missing_frames(self, frame: DeliveredFrame, sender: str, envelope: Envelope) -> None:

@@ -91,7 +91,7 @@ class FrameValidator:
         self._contiguous_after = 0
         self._replay_window = ReplayWindow()
         # The oldest heads at which write access is checked. A live reader starts from the newest that any run has seen,
-        # because looking them up by a frame's sequence would let the server choose older ones.
+        # because looking them up by a frame's sequence would let the node choose older ones.
         self._room_floor, self._directory_floor = (0, 0) if live_after is None else self._replay_state.heads()
         self._last_sequence = 0
         # Remaining idle seconds, and the room and directory heads to enforce after them; see `record_idle`.
@@ -107,16 +107,21 @@ class FrameValidator:
         self._replay_state.mark_contiguous(after, after)
 
     def reject_repeats(self, before_rollback: Watermark) -> None:
-        """Reject the frames that were delivered before the server went back in time, even at their old sequences."""
+        """Reject the frames that were delivered before a rollback of the stream, even at their old sequences."""
         self._before_rollback = before_rollback
 
     def _live_after(self, sent_at: int) -> int | None:
-        """Return the sequence up to which a frame must be new. A later timestamp proves that, as sequences cannot."""
+        """Return the `live_after` of `ReplayState.check` for a frame with the timestamp `sent_at`.
+
+        A frame that was delivered before a live reader started, or before a rollback, must not be delivered again. A
+        watermark does not apply to a frame with a later timestamp, because the signed timestamp proves that the frame
+        is new. A sequence proves nothing, because the node assigns it.
+        """
         marks = (self._before_start, self._before_rollback)
         return max((mark.sequence for mark in marks if sent_at <= mark.sent_at), default=None)
 
     def forget_heads(self) -> None:
-        """Forget what earlier frames said about the logs, because those were rolled back."""
+        """Forget what earlier frames said about the logs, because the logs were rolled back."""
         self._room_floor = self._directory_floor = 0
         self._pending_heads = None
         self._revocations_key = (0, 0)
@@ -135,8 +140,8 @@ class FrameValidator:
         """Record idle time, and return whether newer heads are enforced from now on.
 
         Normally a removal is enforced once another member's frame names it. In a room where nobody else sends, a
-        removed member could go on forever with the server's help, so our own heads apply after `IDLE_GRACE_PERIOD`.
-        Idleness is measured locally, because the server could always claim that more frames are pending.
+        removed member could go on forever with the node's help, so our own heads apply after `IDLE_GRACE_PERIOD`.
+        Idleness is measured locally, because the node could always claim that more frames are pending.
         """
         if self._pending_heads is None:
             current = (room.head.sequence, directory.last_revocation)
@@ -170,15 +175,17 @@ class FrameValidator:
     def accept(
         self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int = 0
     ) -> None:
-        """Validate and record a frame, given logs that have its device. `sequence` is 0 for a frame that is not stored.
+        """Validate and record a frame.
+
+        The frame's device must be in `directory`. `sequence` is 0 for a frame that is not in the stream.
 
         Raises:
             FrameReplayedError: The frame was delivered before, or is too old to be live.
             FrameReorderedError: A later frame of its session came first.
-            LogRolledBackError: It names records that the server does not have.
-            LogForkedError: It names heads that differ from ours.
+            LogRolledBackError: The frame names records that the node does not have.
+            LogForkedError: The frame names heads that differ from ours.
             FrameInvalidError: The sender had no write access.
-            OldEpochError: It uses an outdated key.
+            OldEpochError: The frame uses an outdated key.
         """
         out_of_order = self._order is not None and self._order.record(
             envelope, content.sent_at, self._session_cursor(self._order, envelope, sequence)
@@ -251,7 +258,7 @@ class FrameValidator:
 
     def _key_is_exposed(self, room: VerifiedRoom, directory: Directory, content: FrameContent) -> bool:
         """Return whether a former member or revoked device holds the room key, as of the frame's heads."""
-        # Keyed on our heads. Keyed on the frame's, a sender could force a recomputation for every frame.
+        # The cache is keyed on our heads. With the frame's heads, a sender could force a recomputation for every frame.
         cache_key = (room.head.sequence, directory.last_revocation)
         if self._revocations_key != cache_key:
             self._revocations = room.holder_revocations(directory)

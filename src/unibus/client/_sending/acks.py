@@ -1,4 +1,4 @@
-"""Parses the server's reply to a published frame (a JetStream PubAck)."""
+"""Parses the node's reply to a published frame (a JetStream PubAck)."""
 
 from unibus._errors import StorageUnavailableError, http_status
 from unibus.client._nats.connection import parse_reply
@@ -52,7 +52,7 @@ def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError |
 
 
 def retry_delay(error: RateLimitedError) -> float:
-    """Return the seconds to wait after a rate limit, bounded so that a server cannot cause a busy loop or a hang."""
+    """Return the seconds to wait after a rate limit, bounded so that a node cannot cause a busy loop or a hang."""
     seconds = error.retry_after
     return DEFAULT_RETRY_SECONDS if seconds is None else min(max(seconds, MIN_RETRY_SECONDS), MAX_RETRY_SECONDS)
 

@@ -25,7 +25,7 @@ MAX_MESSAGES_PER_FRAME = 4096
 MAX_WINDOW_BYTES = 900 * 1024
 INITIAL_WINDOW_BYTES = 4 * MAX_GROUP_BYTES
 LOW_DELAY_SECONDS = 0.25  # delay beyond the fastest round trip, up to which the window grows
-HIGH_DELAY_SECONDS = 1.0  # delay from which it shrinks
+HIGH_DELAY_SECONDS = 1.0  # delay beyond the fastest round trip, from which the window shrinks
 _WITHDRAWN = "the message was withdrawn before it was sent"
 
 
@@ -64,7 +64,7 @@ class Batch:
 
     def __init__(self, groups: Sequence[MessageGroup]) -> None:
         self.groups = groups
-        self.frame_id = ""  # set when it is sealed
+        self.frame_id = ""  # set when the frame is sealed
         self.messages: list[bytes] = []
         for group in groups:
             group.offset = len(self.messages)
@@ -137,7 +137,7 @@ class PublishFuture:
 
 
 class Batcher:
-    """Messages waiting to be framed. `size` is in bytes. `on_withdraw` is called when a withdrawal has lowered it."""
+    """Messages waiting to be framed. `size` is in bytes. `on_withdraw` is called after a message is withdrawn."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_withdraw: Callable[[], None] = lambda: None) -> None:
         self._loop = loop
@@ -150,7 +150,7 @@ class Batcher:
         """Queue one message.
 
         Raises:
-            TooLargeError: It does not fit in a frame.
+            TooLargeError: The message does not fit in a frame.
         """
         size = len(data) + MESSAGE_OVERHEAD
         hidden = type(data) is MessageWithHeaders and has_kind(data)
@@ -237,7 +237,7 @@ class Batcher:
 
 
 class CongestionWindow:
-    """Adapts `window`, the bytes of messages in the next frame, to how fast the server acknowledges.
+    """Adapts `window`, the bytes of messages in the next frame, to how fast the node acknowledges.
 
     Each frame costs a round trip and a disk sync, so large frames are far more efficient on a fast link. On a slow link
     a large frame delays everything else on the connection and runs into the acknowledgement timeout.

@@ -1,4 +1,7 @@
-"""Stores a message once per idempotency key. A key is a header of its message, so the room itself is the record."""
+"""Stores a message once per idempotency key.
+
+The key is a header of its message, so a client learns which keys were used by reading the room.
+"""
 
 import asyncio
 import re
@@ -24,9 +27,10 @@ from unibus.model.headers import HEADER_NAME
 
 KEY_LIFETIME = 3600.0  # seconds
 MAX_KEYS = 50_000  # per room; the oldest are forgotten first
-# This much is searched whatever its age, for callers that accept older keys.
 RECENT_MESSAGES = 250
+"""How many of the latest messages are searched whatever their age, for callers that accept older keys."""
 RECENT_BYTES = 16 * 2**20
+"""Limit for the total size of the `RECENT_MESSAGES` that are searched."""
 T = TypeVar("T")
 
 
@@ -43,12 +47,12 @@ class _Room(Protocol):
 
 
 class _Attempt(NamedTuple):
-    """A send. Times are Unix seconds. Retries renew `used_at` for as long as the outcome is unknown."""
+    """The latest send with a key. Times are Unix seconds. Retries renew `used_at` while the outcome is unknown."""
 
     outcome: Receipt | PublishFuture
     sent_at: float
     used_at: float
-    device: DeviceId | None  # that signed the message, if it was read from the room
+    device: DeviceId | None  # the message's signer, if the message was read from the room
 
 
 @dataclass(slots=True)
@@ -62,7 +66,7 @@ class SentKeys:
     loader: asyncio.Task[None] | None = None
     loading: asyncio.Lock = field(default_factory=asyncio.Lock)
     loaded_at: float = 0.0  # when the last successful load began, in Unix seconds
-    last_read: Message | None = None  # the next load continues after it
+    last_read: Message | None = None  # the next load continues after this message
 
 
 class IdempotentSender:
@@ -103,7 +107,7 @@ class IdempotentSender:
         try:
             self._remember(key, await future, attempt.sent_at)
         except UnibusError:
-            if not future.withdraw():  # it was published but never acknowledged, so only the room can tell
+            if not future.withdraw():  # published but not acknowledged: read the room to see if it was stored
                 await self._wait_for_read(self._read_since(_allow_for_skew(attempt.sent_at)))
         if (outcome := self._keys.attempts.get(key, attempt).outcome) is future:
             self.forget(key)
@@ -167,7 +171,7 @@ class IdempotentSender:
             raise BrokerUnavailableError(Advice(failure, Remedy.RESEND_WITH_KEY)) from None
 
     async def _share_next_read(self) -> None:
-        """Wait for a read that begins after this call. One that is already running may end before a new key."""
+        """Wait for a read that begins after this call. A read that is already running may miss a new key."""
         keys = self._keys
         earlier = keys.loader
         async with keys.loading:  # callers continue in the order in which they came
@@ -203,7 +207,8 @@ class IdempotentSender:
         return message
 
     def _record(self, message: Message) -> None:
-        # Every member can read a key, so nobody else's message, nor a stolen device's, may suppress this user's.
+        # Every member can read and copy a key. Ignore the keys of other users and of revoked devices, which could
+        # otherwise suppress this user's messages.
         if (key := message.idempotency_key) is None or message.sender_id != self._user or message.device_revoked:
             return
         if not is_for_queue(message, self._keys.queue):
@@ -217,12 +222,12 @@ class IdempotentSender:
 
 
 def _allow_for_skew(since: float) -> datetime:
-    """Return the time to read from, which the server compares with its own clock."""
+    """Return a start time early enough to include `since`, even if the node's clock is behind ours."""
     return datetime.fromtimestamp(since - MAX_CLOCK_SKEW, UTC)
 
 
 def check_key(key: str) -> str:
-    """Return `key`, or raise `InvalidInputError` if a message cannot have it."""
+    """Return `key`, or raise `InvalidInputError` if it is not a valid idempotency key."""
     if type(key) is not str or not re.fullmatch(HEADER_NAME, key):
         raise InvalidInputError(f"invalid idempotency_key {key!r:.80}: use 1 to 64 ASCII characters, without spaces")
     return key

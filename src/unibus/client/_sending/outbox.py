@@ -1,7 +1,7 @@
 """Sends messages to one room: batches them into frames and retries each frame until it is acknowledged.
 
 Only one frame is in flight, so messages are stored in the order they were queued. A retry sends the same bytes, which
-the server deduplicates. Retries stop before its deduplication window ends: a second copy would look like a replay.
+the node deduplicates. Retries stop before its deduplication window ends: a second copy would look like a replay.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, Unava
 from unibus.model.subjects import room_messages
 
 ACK_TIMEOUT = 3.0  # seconds before a frame is sent again
-MAX_RETRY_DELAY = 1.0  # seconds between retries while the broker cannot store
+MAX_RETRY_DELAY = 1.0  # seconds between retries while nats-server cannot store
 SEND_TIMEOUT = 60.0  # seconds before a frame fails
 RETRY_WINDOW_MS = 300_000
-"""Half of the broker's deduplication window, to allow for clock skew."""
+"""Half of nats-server's deduplication window, to allow for clock skew."""
 TIMEOUT_CHECK_INTERVAL = 0.1  # seconds
 HIGH_WATER_BYTES = 8 * 2**20  # queue size above which `wait_writable` blocks
 
@@ -50,12 +50,12 @@ class _InFlight:
     due: bool = True  # publish at the next opportunity
     sent_at: float | None = None  # None while no reply is expected
     unrejected_attempts: int = 0  # publishes that were not rejected, and so may have been stored
-    rejection: UnibusError | None = None  # of the latest attempt
+    rejection: UnibusError | None = None  # why the node rejected the latest attempt
     backoff: Iterator[float] = field(default_factory=lambda: backoff_delays(initial=0.005, cap=MAX_RETRY_DELAY))
 
     @property
     def id(self) -> str:
-        """Part of the frame's signature, so others cannot guess it."""
+        """The last token of the reply subject. It is taken from the frame's signature, so others cannot guess it."""
         return b64u(self.frame[-64:-40])
 
 
@@ -179,7 +179,7 @@ class Outbox:
                 await asyncio.sleep(next(backoff))
                 self._wake.set()
             except (NatsError, OSError):
-                # The connection broke. The frame in flight is sent again on the next one.
+                # The connection broke. The frame in flight is sent again on the next connection.
                 self._wake.set()
                 await asyncio.sleep(0)
 
@@ -226,7 +226,7 @@ class Outbox:
 
     @staticmethod
     def _error_for(in_flight: _InFlight) -> UnibusError:
-        """Return the error for a frame that is not retried. It must not hide that the frame may be stored."""
+        """Return the error for a frame that is not retried. If the frame may be stored, the error says so."""
         error = in_flight.rejection
         if error is None:
             return BrokerUnavailableError(
@@ -237,7 +237,8 @@ class Outbox:
         return error
 
     async def _attach(self, connection: BrokerConnection) -> None:
-        if connection is not self._connection:  # otherwise this is a retry after a timeout
+        """Subscribe to acknowledgements on `connection`, and mark the frame in flight to be published again."""
+        if connection is not self._connection:  # otherwise this is a retry after a timeout or a rejection
             await connection.nats.listen(f"{connection.inbox}.{self._room}.*", self._on_reply)
             self._connection = connection
             if self._watcher is not None:
@@ -282,7 +283,7 @@ class Outbox:
 
     def _expire_queued(self, now: float) -> None:
         in_flight = self._in_flight
-        # Queued messages do not expire while the server makes progress, however slowly.
+        # Queued messages do not expire while the node makes progress, however slowly.
         cutoff = now - self._timeout
         expired = self._queue.take_expired(now, cutoff if self._last_ack_at <= cutoff else -inf)
         if expired is not None:
@@ -335,9 +336,8 @@ class Outbox:
 
     def _on_ack(self, in_flight: _InFlight, sequence: int, sent_at: float | None) -> None:
         self._last_ack_at = self._timers.time()
-        if (
-            sent_at is not None and in_flight.unrejected_attempts == 1
-        ):  # after a retry, the round trip time is ambiguous
+        # After a retry, the round trip time is ambiguous.
+        if sent_at is not None and in_flight.unrejected_attempts == 1:
             self._congestion.record_ack(len(in_flight.frame), self._last_ack_at - sent_at)
         self._finish(in_flight, sequence)
 

@@ -1,7 +1,7 @@
 """Encrypts and signs one identity's frames for one room, with the current key and heads.
 
-It never uses a key that a former member or revoked device holds, and never reuses a session counter, which is the
-nonce. Sealing is therefore confined to one event loop: another thread or a forked process could repeat a counter.
+The sealer never uses a key that a former member or revoked device is known to hold, and never reuses a session counter,
+which is the nonce. Sealing is confined to one event loop, because another thread or process could repeat a counter.
 """
 
 import asyncio
@@ -98,6 +98,8 @@ class FrameSealer:
     async def prepare(self, *, force_sync: bool = False) -> SealFunction:
         """Return a function that seals frames, after syncing the logs and rotating the key if necessary.
 
+        Pass `force_sync` if announcements of new records may have been missed, as on a new connection.
+
         Raises:
             ForbiddenError: The room is archived, or this identity is only a reader.
             NotFoundError: This identity is no longer a member.
@@ -131,14 +133,14 @@ class FrameSealer:
             except (SealedKeyMissingError, SealedKeyInvalidError):
                 if has_synced:
                     raise
-                refresh = True  # the server may have lost the epoch in a restore, which the log would show
+                refresh = True  # the node may have lost the epoch in a restore, which the log would show
                 continue
             # Membership may have changed while the key was being fetched.
             if (room.state.head, context.directory.head) == heads and generation == self._stale_generation:
                 return self._build_seal(key, heads)
 
     def reset_session(self) -> None:
-        """Start a new session with the next frame, because a frame of this one may not have been stored."""
+        """Start a new session with the next frame, as is needed when a frame may not have been stored."""
         self._session = None
         self._seal = None
 

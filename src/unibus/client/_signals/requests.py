@@ -87,13 +87,13 @@ class Request:
 
 
 def request_key(request: Request) -> str:
-    """Return a name for a request that other members may see. Its id must stay secret, as it authorizes a reply."""
+    """Return an identifier that other members may see. The request's own id is secret, as it authorizes a reply."""
     return b64u(hashlib.sha256(request.sender_id.encode() + request._id).digest()[:16])  # noqa: SLF001 - same module
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PendingRequest:
-    """An outgoing request. The broker sees its `token` in the reply subject, but never its `id`."""
+    """An outgoing request. nats-server sees its `token` in the reply subject, but never its `id`."""
 
     target: str
     handle: str
@@ -143,7 +143,7 @@ class RequestTracker:
             )
 
     def on_no_responders(self, token: str) -> None:
-        """Fail the request for which the broker reported no responders."""
+        """Fail the request for which nats-server reported no responders."""
         for request in self._pending.values():
             if request.token == token:
                 resolve_future(request.reply, NoRespondersError(f"{request.handle} is not listening in this room now"))

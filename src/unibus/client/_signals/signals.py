@@ -1,8 +1,8 @@
 """Sends, verifies and dispatches a room's signals, requests and replies.
 
 A signal is a frame that is not stored. It uses the same keys, signatures and rules as a message, but its signature also
-covers the recipient, and only that recipient can decrypt a direct signal. Signals are never read back later, so one
-must also be recent, and its sender must have write access now.
+covers the recipient, and only that recipient can decrypt a direct signal. Signals are never read back later, so a
+signal must also be recent, and its sender must have write access now.
 """
 
 import asyncio
@@ -219,7 +219,7 @@ class RoomSignals:
             try:
                 await self._handle(msg)
             except (VerificationError, UpgradeRequiredError, NotFoundError) as error:
-                self.fail(error)  # the server's logs are invalid or too new, or we are no longer a member
+                self.fail(error)  # the node's logs are invalid or too new, or we are no longer a member
             except UnibusError as error:
                 self._report(None, error)  # the key or logs are unavailable, so the signal is dropped
 

@@ -51,7 +51,7 @@ class SignalSubscriptions:
         self._needed = asyncio.Event()
         self.inbox: DroppingQueue[Msg] = DroppingQueue(MAX_QUEUED_FRAMES)
         self.reply_prefix = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
-        """Subject prefix for no-responders notices. A request's recipient sees it, so nothing else may rely on it."""
+        """Subject prefix for no-responders notices. A request's recipient sees the prefix, so it is not a secret."""
 
     @contextmanager
     def keep_subscribed(self) -> Generator[None, None, None]:
@@ -121,7 +121,7 @@ class SignalSubscriptions:
             if connection.closed.is_set():
                 backoff = backoff_delays()
                 continue
-            # The broker denied a subscription, so the local logs are outdated. Sync before retrying.
+            # nats-server denied a subscription, so the local logs are outdated. Sync before retrying.
             await asyncio.sleep(next(backoff))
             await self._catch_up()
 
@@ -137,7 +137,7 @@ class SignalSubscriptions:
         nats = connection.nats
         room = self._room.id
         user = self._context.user
-        # The broker allows direct signals only for members with write access.
+        # nats-server allows direct signals only for members with write access.
         direct_subjects = [room_signals(room, "*", user)] if self._may_write() else []
         subscriptions = [
             await nats.listen(subject, self._on_signal) for subject in (room_signals(room), *direct_subjects)

@@ -1,6 +1,6 @@
 """Records which room owners have seen a different log than this client.
 
-A server could hide a removal from one member, who would then keep using a key that the removed user has. Every frame
+A node could hide a removal from one member, who would then keep using a key that the removed user has. Every frame
 names its sender's log heads and key epoch, so a frame from someone who knows of the removal contradicts that member's
 log. Sending stops once an owner's frame does so. Other members' frames do not count, or any of them could block the
 room by lying. An owner could archive the room anyway.
@@ -61,7 +61,7 @@ def _hash(head: Head | None) -> str | None:
 class ForkEvidence:
     """The claim with the highest log position, per room and device of an owner.
 
-    Keeping an earlier one would let the server resolve it by revealing the log only that far, and hide the rest.
+    With an earlier claim, the node could reveal the log just far enough to resolve the claim, and hide the rest.
     """
 
     def __init__(self) -> None:

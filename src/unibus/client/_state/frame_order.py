@@ -13,7 +13,7 @@ from unibus.model.bodies import RoomRetention
 
 MAX_SESSIONS = 4096
 MAX_CLOCK_SKEW = 300
-"""Seconds by which a sender's clock may differ from the server's."""
+"""Seconds by which a sender's clock may differ from the node's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class Gap:
 class OrderTracker:
     """One reader's session cursors, in bounded memory.
 
-    For `evicted_senders` a cursor was dropped, so an unknown session of theirs is not necessarily a new one.
+    `evicted_senders` are the devices that had a cursor evicted. An unknown session of such a device may not be new.
     """
 
     def __init__(self) -> None:
@@ -72,7 +72,7 @@ def detect_gap(envelope: Envelope, cursor: SessionCursor | None) -> Gap | None:
 def is_explained_by_retention(gap: Gap, retentions: Iterable[RoomRetention], now: float) -> bool:
     """Return whether retention may have deleted the missing frames by `now` (Unix seconds).
 
-    `retentions` are all limits that the room ever had. A size limit explains any gap, because only the server knows the
+    `retentions` are all limits that the room ever had. A size limit explains any gap, because only the node knows the
     sizes of deleted frames.
     """
     limits = list(retentions)

@@ -2,8 +2,8 @@
 
 Whoever could edit that state could add a reader. So each file starts with an HMAC-SHA256 (RFC 2104) under a key that
 only this device can derive, which also covers the bus, the log and the code that verified it. A file holds only what
-the server stores anyway. It is never a reason to trust a head: `LogReplica` uses it only as a shortcut to the head in
-the state file. A file that cannot be read or written costs time and nothing else.
+the node stores anyway. The cache is never a reason to trust a head: `LogReplica` uses the cache only as a shortcut to
+the head in the state file. A file that cannot be read or written costs time and nothing else.
 
 The states are pickled, which keeps a second description of their fields out of the code. That is safe because nothing
 is unpickled before it is authenticated, and then only the classes of the model can be loaded.
@@ -71,7 +71,7 @@ class LogCache:
         return state if directory_head == _directory_head(state, directory) else None
 
     def save(self, log: str, state: Directory | VerifiedRoom, directory: Directory) -> None:
-        """Save a state. Of several processes that do so at once, any may win."""
+        """Save a state. If several processes save at once, the last write wins."""
         payload = pickle.dumps((_directory_head(state, directory), state), _PROTOCOL)
         with suppress(OSError):
             self._directory.mkdir(mode=0o700, exist_ok=True)

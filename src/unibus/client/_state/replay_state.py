@@ -2,7 +2,7 @@
 
 A sender, which here means one device, signs each frame with a *session* (a random id for a series of its frames) and a
 *counter* (the frame's number in that series). The *sequence*, the frame's place in the stream, is assigned by the
-server and is not signed. A server could therefore deliver an old frame under a new sequence to a reader that restarts.
+node and is not signed. A node could therefore deliver an old frame under a new sequence to a reader that restarts.
 To detect that, each room records:
 
 1. The delivered counters of each session, and the sequences of the latest ones. A frame may reappear only at the same
@@ -110,12 +110,12 @@ class ReplayState:
         self._heads: list[tuple[int, int, int]] = []
         self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
-        self._unknown: dict[object, object] = {}  # members that a newer unibus has saved
+        self._unknown: dict[object, object] = {}  # JSON fields that a newer unibus has saved
 
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
         """Check a frame against those delivered earlier.
 
-        `live_after` is the highest sequence received before a live reader started or the server went back in time. It
+        `live_after` is the highest sequence received before a live reader started or the stream was rolled back. It
         is None when reading history.
 
         Raises:
@@ -124,7 +124,7 @@ class ReplayState:
         sender = envelope.device.nkey
         counter = envelope.counter
         window = self._sessions.get((sender, envelope.session))
-        # A new frame belongs after everything received before. If the server gives it an older sequence, treat it as
+        # A new frame belongs after everything received before. If the node gives it an older sequence, treat it as
         # the newest anyway, so that a replay cannot pass as a rereading of history.
         effective_sequence = inf if live_after is not None and sequence <= live_after else sequence
         if window is not None:
@@ -187,7 +187,7 @@ class ReplayState:
         self._contiguous = (max(self._contiguous[0], sequence), max(self._contiguous[1], sequence))
 
     def get_cursor(self, envelope: Envelope, sequence: int) -> SessionCursor | None:
-        """Return how far the frame's session had got before `sequence`, or None if what was read does not prove it."""
+        """Return the cursor of the frame's session before `sequence`, or None if gaps in reading leave it uncertain."""
         start, end = self._contiguous
         if sequence <= end:
             return None

@@ -1,11 +1,12 @@
 """The state file: the pinned bus, verified log heads, replay state, fork evidence, room names and known devices.
 
-It lets a client detect rollbacks, forks and replays across runs, and contains no secrets. The file is replaced
+The file lets a client detect rollbacks, forks and replays across runs, and contains no secrets. The file is replaced
 atomically under a lock, so processes with the same identity can share it. Their changes are merged by keeping the
-newer value. Only an accepted rollback goes back: it starts a new *generation*, whose view of the logs replaces that of
-all older ones.
+newer value. The exception is a rollback that the user accepts, which starts a new *generation*. A generation's view of
+the logs replaces the views of all older generations.
 
-Unknown members of the file and of its replay states are kept as the file last had them. Its arrays cannot be extended.
+A later release may add JSON fields to the file and to its replay states, because unknown fields are preserved. It must
+not add elements to the arrays that have a fixed layout.
 """
 
 import asyncio
@@ -43,7 +44,13 @@ _FORMAT = FileFormat(
 
 
 class KnownRevocation(NamedTuple):
-    """The latest revocation's sequence, when it became known (Unix seconds), and the settled one before it."""
+    """The latest revocation in the directory.
+
+    Attributes:
+        sequence: The sequence of the revocation's record.
+        seen_at: When this client first saw the record, in Unix seconds.
+        previous: The sequence of the latest revocation that was already settled at `seen_at`.
+    """
 
     sequence: int
     seen_at: float
@@ -102,12 +109,12 @@ class TrustStore:
         self.known_devices = state.known_devices
         """The nkeys of the devices and recovery keys that were added, revoked or confirmed here. It only grows."""
         self.levels = state.levels
-        """By log: its level as of its head. No entry means 1."""
+        """Each log's protocol level at its head. No entry means 1."""
         self.changed_roles = state.changed_roles
-        """By log, as of its head: the users whose role has changed, with None for a revocation or removal.
+        """For each log, the users whose role has changed: their role at the head, or None if revoked or removed.
 
-        The directory's entry also has `DEVICE_PREFIX` and the nkey of each revoked device, with None, and of each of
-        this user's active devices, with its name.
+        The directory's entry also lists devices, under `DEVICE_PREFIX` followed by the device's nkey. A revoked device
+        maps to None, and each of this user's active devices maps to its name.
         """
 
     @property
@@ -262,7 +269,10 @@ class TrustStore:
                 self.reload()
 
     def _write(self, path: Path, content: bytes, expected: bytes | None) -> bytes:
-        """Write `content`, merged with the file if that is not as `expected`. It must not touch the live state."""
+        """Write `content`, merged with the file if the file differs from `expected`, and return the result.
+
+        This method runs in a thread, so it must not use state that the event loop may change.
+        """
         if content == expected and _read(path) == expected:
             return content  # without the lock, since taking it writes to the disk too
         with _locked(path, self._lock_timeout):
@@ -355,7 +365,7 @@ def check_writable(path: Path) -> None:
     """Check that a state file could be saved at `path`, leaving no file or directory behind.
 
     Raises:
-        KeyStoreError: It could not.
+        KeyStoreError: The directory or the lock file is not writable.
     """
     try:
         directory = next(parent for parent in path.absolute().parents if os.path.lexists(parent))

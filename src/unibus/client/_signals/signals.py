@@ -233,7 +233,7 @@ class RoomSignals:
         await self._decryptor.catch_up(frame.content, arrival_time(msg))
         try:
             self._validate(frame.envelope, frame.content)
-            decline = self._dispatch(frame.sender, frame.content, recipient)
+            decline = self._dispatch(frame.envelope, frame.content, recipient)
         except VerificationError as error:
             self._report(frame.sender, error)
             return
@@ -272,10 +272,11 @@ class RoomSignals:
             raise FrameInvalidError(f"{handle} may not write in this room now")
         self._decryptor.accept(envelope, content)
 
-    def _dispatch(self, sender: str, content: FrameContent, recipient: str) -> DirectSignal | None:
+    def _dispatch(self, envelope: Envelope, content: FrameContent, recipient: str) -> DirectSignal | None:
         """Pass a signal to its listeners. For a request that nobody can handle, return the reply that declines it."""
         room = self._room
         directory = self._context.directory
+        sender = directory.user_of(envelope.device)
         handle = directory.handle_of(sender)
         sent_at = from_unix_ms(content.sent_at)
         if recipient == ALL:

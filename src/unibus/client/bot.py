@@ -279,7 +279,8 @@ class Bot:
                     raise UnreachableError(error.message) from error
                 raise
             finally:
-                self._client, self._workers = None, _Workers()
+                self._client = None
+                self._workers = _Workers()
 
         await retry_outages(connect_and_serve)
 
@@ -309,7 +310,8 @@ class Bot:
         seen: list[RoomInvitation] = []
         while await invited.wait():
             invited.clear()
-            previous, seen = set(seen), await retry_outages(self.client.invitations)
+            previous = set(seen)
+            seen = await retry_outages(self.client.invitations)
             for invitation in (item for item in seen if item not in previous):
                 inviter = invitation.inviter
                 is_direct = invitation.name == f"@{invitation.inviter}"

@@ -68,7 +68,9 @@ async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path,
         size = await read_progress(response, progress)
         async for block in response.content.iter_chunked(READ_SIZE):
             # Hold back the end-of-archive marker, because the signature goes before it.
-            data, tail = (tail + block)[: -len(TAR_TRAILER)], (tail + block)[-len(TAR_TRAILER) :]
+            unwritten = tail + block
+            data = unwritten[: -len(TAR_TRAILER)]
+            tail = unwritten[-len(TAR_TRAILER) :]
             try:
                 await asyncio.to_thread(file.write, data)
             except OSError as error:  # otherwise it would be reported as a connection error

@@ -95,7 +95,8 @@ def next_mark(reply_to: object) -> BotMark:
     number = 0
     if (cause := _cause.get()) is not None:
         cause.on_answer(cause.message)
-        number, cause.answers = cause.answers, cause.answers + 1
+        number = cause.answers
+        cause.answers += 1
         if parent is None or parent.bot_depth <= cause.message.bot_depth:
             parent = cause.message
     if parent is None:

@@ -232,10 +232,8 @@ class LogWriter:
 
     def recovery_identity(self, code: str) -> IdentityKeys:
         """Return the device of a recovery code, or raise `InvalidInputError` unless it is this user's current one."""
-        identity, current = (
-            recovery_identity(code, self._replica.bus),
-            self._replica.directory.recovery_key(self._replica.user),
-        )
+        identity = recovery_identity(code, self._replica.bus)
+        current = self._replica.directory.recovery_key(self._replica.user)
         if current is None or current.id != identity.device:
             raise InvalidInputError(Advice("this is not your current recovery code", Remedy.CHECK_RECOVERY_DATE))
         return identity

@@ -102,7 +102,8 @@ class LogFollower:
             watcher(room_id)
 
     def _schedule(self, name: str, record: bytes | None = None) -> None:
-        pending, self._scheduled_at[name] = self._pending.setdefault(name, []), time.monotonic()
+        pending = self._pending.setdefault(name, [])
+        self._scheduled_at[name] = time.monotonic()
         if record is None or pending is None or len(pending) == MAX_PENDING_RECORDS:
             self._pending[name] = None
         else:

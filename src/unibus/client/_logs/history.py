@@ -46,13 +46,18 @@ async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Director
 
 async def fetch_records(api: ControlApi, state: Directory | VerifiedRoom, after: int = 0) -> list[Record]:
     """Fetch the records between `after` and the verified head, and check each against its verified hash."""
-    log, what = (DIRECTORY, "the bus") if isinstance(state, Directory) else (room_log(state.id), f"room {state.name!r}")
+    if isinstance(state, Directory):
+        log = DIRECTORY
+        label = "the bus"
+    else:
+        log = room_log(state.id)
+        label = f"room {state.name!r}"
     end = state.head.sequence
     if after >= end:
         return []
     records: list[Record] = []
     mismatch = LogForkedError(
-        f"the server's history of {what} differs from the verified log; tell the operator and the other members"
+        f"the server's history of {label} differs from the verified log; tell the operator and the other members"
     )
     async with aclosing(read_pages(lambda start: api.get_records(log, start, end), after)) as pages:
         async for page in pages:

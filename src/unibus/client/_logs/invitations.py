@@ -49,7 +49,8 @@ async def fetch_invitations(api: ControlApi, replica: LogReplica) -> list[RoomIn
 
 def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> RoomInvitation | None:
     try:
-        create, add = read_record(view.create.encode()), read_record(view.add.encode())
+        create = read_record(view.create.encode())
+        add = read_record(view.add.encode())
     except UnibusError as error:  # anyone can invite, so one room at a higher level must not break the list
         log.warning("skipping an invitation that may be from a newer unibus (%s): upgrade unibus to see it", error)
         return None

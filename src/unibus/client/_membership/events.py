@@ -166,7 +166,8 @@ class EventStream:
         return accepted
 
     def _update_invitations(self, previous: set[RoomInvitation], current: Collection[RoomInvitation]) -> None:
-        me, self._invitations = self._context.user, set(current)
+        self._invitations = set(current)
+        me = self._context.user
         handle = self._context.directory.handle_of(me)
         self._events += (Event("uninvited", i.room_id, me, handle, i.inviter) for i in previous - self._invitations)
         self._events += (Event("invited", i.room_id, me, handle, i.inviter) for i in current if i not in previous)

@@ -100,7 +100,8 @@ async def _update_room(context: ClientContext, room_id: str) -> AffectedRoom:
     if log.state.may_write(context.user, context.directory):
         await log.rotate(only_if_due=True)
     status: Literal["read-only", "rotated"] = "read-only" if log.state.rotation_due(context.directory) else "rotated"
-    return AffectedRoom(room_id, log.name, status, "owner" not in log.state.members(context.directory).values())
+    ownerless = "owner" not in log.state.members(context.directory).values()
+    return AffectedRoom(room_id, log.name, status, ownerless=ownerless)
 
 
 async def review(

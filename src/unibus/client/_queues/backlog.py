@@ -65,7 +65,8 @@ class Backlog:
         self.through = max(self.through, place)
         taken = {}
         while self._jobs and self._jobs[0][0][1] <= place:
-            (job_id, _), taken[job_id], size = self._jobs.popleft()
+            (job_id, _), message, size = self._jobs.popleft()
+            taken[job_id] = message
             self._bytes -= size
             self._passed.discard(job_id)
         return taken

@@ -228,7 +228,9 @@ class QueueState:
         if revoked and failure.delay is not None:
             self._assign(job, "", 0.0, now)
             return
-        job.sender, job.attempts, job.error = failure.sender, failure.attempts, shorten_error(failure.error)
+        job.sender = failure.sender
+        job.attempts = failure.attempts
+        job.error = shorten_error(failure.error)
         self._assign(job, "", failure.delay or 0.0, now)
         if failure.delay is None:
             self._remove(job.id)

@@ -313,7 +313,8 @@ class Worker:
         state = self._state
         renew = tuple[str, ...]()
         if now >= self._renew_at:
-            self._renew_at, renew = now + self._renew_interval, tuple(state.held_by(self._id))
+            self._renew_at = now + self._renew_interval
+            renew = tuple(state.held_by(self._id))
         elif self._is_behind:
             return None
         elif state.requested_purges:

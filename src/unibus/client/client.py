@@ -4,7 +4,8 @@ import asyncio
 import contextlib
 import ssl
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -308,56 +309,110 @@ async def connect(
     if not isinstance(identity, IdentityKeys | Path | str | None):
         raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
     given = {"profile": profile, "url": url, "identity": identity, "state": state, "ca": ca, "client_cert": client_cert}
-    if url is None or profile is not None or not isinstance(identity, IdentityKeys):
-        settings = resolve_profile(
-            profile, url=url, identity=None if isinstance(identity, IdentityKeys) else identity, state=state
-        )
-        url, bus = settings.url, bus or settings.bus
-        if tls is None:
-            ca, client_cert = ca or settings.ca, client_cert or settings.client_cert
-        if not isinstance(identity, IdentityKeys):
-            with note_options(given):
-                identity, state = load_identity(settings.identity), settings.state_path
-    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca, client_cert))
+    settings = _resolve_settings(
+        url, identity, profile=profile, bus=bus, state=state, tls=tls, ca=ca, client_cert=client_cert, given=given
+    )
+    tls_context = resolve_tls_context(tls, settings.ca, settings.client_cert)
+    api = ControlApi(settings.url, settings.identity.signing, time.time, timeout, tls_context)
     await api.open()
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(api.close)
         stack.enter_context(note_options(given))
-        trust_store = TrustStore(state)
-        api.nodes.restore_peers(trust_store.peers)
-        if api.nodes.can_fail_over:
-            api.bus = bus or trust_store.bus  # lets failover skip nodes of another bus
-        view = await api.get_bus()
-        if view.bus is None and trust_store.bus is not None:
-            raise uninitialized_node_error(api.url)
-        api.bus = bus_id = claimed_bus_id(view)
-        warn_if_unused(ca or client_cert, api.url, nats_tls=view.nats_tls)
-        first_contact = trust_store.pin_bus(bus_id)
-        if bus is not None and bus != bus_id:
-            raise WrongBusError(
-                f"this daemon serves the bus {bus_id}, not {bus}: check the URL and the expected bus id"
-            )
-        if first_contact and bus is None and on_first_contact is not None:
-            on_first_contact(bus_id)
-        cache = LogCache(trust_store.path, identity, bus_id) if trust_store.path else None
-        replica = LogReplica(api, trust_store, bus_id, identity.device, cache)
-        await replica.sync_directory()
+        trust_store = TrustStore(settings.state)
+        bus_id = await _fetch_bus_id(api, trust_store, settings)
+        _pin_bus(trust_store, bus_id, settings.bus, on_first_contact)
+        replica = await _open_replica(api, trust_store, bus_id, settings.identity)
         sessions: dict[str, RoomSession] = {}
         context = ClientContext(
-            api, identity, trust_store, replica, sessions, allow_plaintext_nats=allow_plaintext_nats
+            api, settings.identity, trust_store, replica, sessions, allow_plaintext_nats=allow_plaintext_nats
         )
         try:
             trust_store.record_peers(api.nodes.peers, time.time())
             await trust_store.save()
             if replica.user in replica.directory.exposed:  # an admin has revoked other devices of this user
                 await context.writer.replace_user_key()
-            yield Client(context, sessions, ca, send_timeout, bot=bot)
+            yield Client(context, sessions, settings.ca, send_timeout, bot=bot)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:
                 await asyncio.shield(close_task)
             finally:
                 await close_task  # finish even if the caller is cancelled
+
+
+@dataclass(frozen=True, slots=True)
+class _Settings:
+    """The arguments of `connect` that can also come from the environment or a profile."""
+
+    url: str
+    identity: IdentityKeys
+    bus: str | None
+    state: Path | str | None
+    ca: Path | str | None
+    client_cert: Path | str | None
+
+
+def _resolve_settings(
+    url: str | None,
+    identity: IdentityKeys | Path | str | None,
+    *,
+    profile: Profile | str | None,
+    bus: str | None,
+    state: Path | str | None,
+    tls: ssl.SSLContext | None,
+    ca: Path | str | None,
+    client_cert: Path | str | None,
+    given: Mapping[str, object],
+) -> _Settings:
+    """Fill in the missing arguments of `connect`, and load the identity. `given` is passed to `note_options`."""
+    if url is None or profile is not None or not isinstance(identity, IdentityKeys):
+        identity_path = None if isinstance(identity, IdentityKeys) else identity
+        resolved = resolve_profile(profile, url=url, identity=identity_path, state=state)
+        url = resolved.url
+        bus = bus or resolved.bus
+        if tls is None:
+            ca = ca or resolved.ca
+            client_cert = client_cert or resolved.client_cert
+        if not isinstance(identity, IdentityKeys):
+            with note_options(given):
+                identity = load_identity(resolved.identity)
+                state = resolved.state_path
+    return _Settings(url, identity, bus, state, ca, client_cert)
+
+
+async def _fetch_bus_id(api: ControlApi, trust_store: TrustStore, settings: _Settings) -> str:
+    """Ask a node which bus it serves, and set `api.bus` to that id."""
+    api.nodes.restore_peers(trust_store.peers)
+    if api.nodes.can_fail_over:
+        api.bus = settings.bus or trust_store.bus  # lets failover skip nodes of another bus
+    view = await api.get_bus()
+    if view.bus is None and trust_store.bus is not None:
+        raise uninitialized_node_error(api.url)
+    bus_id = claimed_bus_id(view)
+    api.bus = bus_id
+    warn_if_unused(settings.ca or settings.client_cert, api.url, nats_tls=view.nats_tls)
+    return bus_id
+
+
+def _pin_bus(
+    trust_store: TrustStore, bus_id: str, expected: str | None, on_first_contact: Callable[[str], None] | None
+) -> None:
+    """Check `bus_id` against the pinned id and the expected id. If neither exists, trust `bus_id` on first use."""
+    first_contact = trust_store.pin_bus(bus_id)
+    if expected is not None and expected != bus_id:
+        raise WrongBusError(
+            f"this daemon serves the bus {bus_id}, not {expected}: check the URL and the expected bus id"
+        )
+    if first_contact and expected is None and on_first_contact is not None:
+        on_first_contact(bus_id)
+
+
+async def _open_replica(api: ControlApi, trust_store: TrustStore, bus_id: str, identity: IdentityKeys) -> LogReplica:
+    """Create the client's copy of the logs, and fetch and verify the directory."""
+    cache = LogCache(trust_store.path, identity, bus_id) if trust_store.path else None
+    replica = LogReplica(api, trust_store, bus_id, identity.device, cache)
+    await replica.sync_directory()
+    return replica
 
 
 async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> None:

@@ -232,17 +232,21 @@ class Room:
         """
         await self._outbox.wait_writable()
         if idempotency_key is not None:
-            check_key(idempotency_key)
-            sender = self.idempotent_sender()
-            if receipt := await sender._find_stored(idempotency_key, self.retention.max_age):  # noqa: SLF001 - not public
-                return receipt
-            await sender.load(catch_up=True)
-            return await sender.send(idempotency_key, data, **options)
+            return await self._send_once(idempotency_key, data, options)
         future = self.send_nowait(data, **options)
         try:
             return await future
         finally:
             future.withdraw()
+
+    async def _send_once(self, key: str, data: Payload, options: SendOptions) -> Receipt:
+        """Send a message, or return the receipt of the stored message that has the idempotency key `key`."""
+        check_key(key)
+        sender = self.idempotent_sender()
+        if receipt := await sender._find_stored(key, self.retention.max_age):  # noqa: SLF001 - not public
+            return receipt
+        await sender.load(catch_up=True)
+        return await sender.send(key, data, **options)
 
     def send_nowait(self, data: Payload, **options: Unpack[SendOptions]) -> PublishFuture:
         """Queue a message without waiting. Queued messages are batched into frames.

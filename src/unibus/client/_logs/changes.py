@@ -184,6 +184,15 @@ def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: DirectoryS
     return {user: seal_to(key, ref, user, directory.user_keys[user][-1].public) for user in users}
 
 
+async def _build_change(build: Callable[[], Awaitable[SignedChange | None]]) -> SignedChange | None:
+    """Call `build`, and raise `InvalidInputError` if the record's body is invalid."""
+    try:
+        return await build()
+    except ValidationError as error:  # an unknown role, for example
+        detail = error.errors(include_url=False)[0]
+        raise InvalidInputError(f"{'.'.join(map(str, detail['loc']))}: {detail['msg'].lower()}") from error
+
+
 class LogWriter:
     """Appends records as one identity, and adds the keys of the epochs it starts to `keyring`."""
 
@@ -276,15 +285,9 @@ class LogWriter:
 
         async def attempt() -> None:
             nonlocal since
-            await self._replica.sync_directory(since=since)
-            if log is not None and log != DIRECTORY:
-                await self._replica.sync_room(log.removeprefix(ROOM_PREFIX), since=since, as_invitee=as_invitee)
+            await self._sync_logs(log, since, as_invitee=as_invitee)
             since = inf  # if `build` meets a conflict, a log is outdated
-            try:
-                change = await build()
-            except ValidationError as error:  # an unknown role, for example
-                detail = error.errors(include_url=False)[0]
-                raise InvalidInputError(f"{'.'.join(map(str, detail['loc']))}: {detail['msg'].lower()}") from error
+            change = await _build_change(build)
             if change is None:
                 return
             try:
@@ -295,9 +298,7 @@ class LogWriter:
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
                 if not await self._was_appended(change):
-                    if isinstance(read_record(change.record).body, Removal):
-                        # That node now holds back the other writer, who may go on through another one.
-                        self._api.nodes.demote(self._api.nodes.current)
+                    self._switch_node_if_removal(change)
                     raise
             except ConstraintError:
                 self._raise_broken_rule(change)
@@ -305,6 +306,20 @@ class LogWriter:
             await self._confirm(change)
 
         await retry_on_conflict(attempt)
+
+    async def _sync_logs(self, log: str | None, since: float, *, as_invitee: bool) -> None:
+        """Sync the directory, and also `log` if it is the log of an existing room."""
+        await self._replica.sync_directory(since=since)
+        if log is not None and log != DIRECTORY:
+            await self._replica.sync_room(log.removeprefix(ROOM_PREFIX), since=since, as_invitee=as_invitee)
+
+    def _switch_node_if_removal(self, change: SignedChange) -> None:
+        """Move to the next node if the change that lost a race is a removal.
+
+        The node that saw the conflict now delays the competing writer, but that writer may be using another node.
+        """
+        if isinstance(read_record(change.record).body, Removal):
+            self._api.nodes.demote(self._api.nodes.current)
 
     def _raise_broken_rule(self, change: SignedChange) -> None:
         """Raise the error of the rule that a refused change breaks, if the verified log shows one.

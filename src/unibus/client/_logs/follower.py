@@ -125,14 +125,22 @@ class LogFollower:
             if name == DIRECTORY and self._replica.user in self._replica.directory.exposed:
                 await self._writer.replace_user_key()  # a bot may run for months after an admin's lock
         except (NotFoundError, UnknownUserError) as error:
-            for room_id, room in self._rooms.items():
-                if isinstance(error, UnknownUserError) or room_id == name.removeprefix(ROOM_PREFIX):
-                    room.fail(error)
+            self._report_lost_access(name, error)
         except UnibusError as error:
-            for room_id, room in self._rooms.items():
-                if name in {DIRECTORY, room_log(room_id)}:
-                    if isinstance(error, VerificationError | UpgradeRequiredError):
-                        room.fail(error)  # readers and senders must learn that waiting does not help
-                    room.mark_stale()
-            self._notify_watchers(None)
-            outage_log().warn(error, f"cannot update the {name} log: {error.message} ({error.code})")
+            self._report_failed_update(name, error)
+
+    def _report_lost_access(self, name: str, error: NotFoundError | UnknownUserError) -> None:
+        """Fail the room that this identity is no longer in, or every room if the identity was revoked."""
+        for room_id, room in self._rooms.items():
+            if isinstance(error, UnknownUserError) or room_id == name.removeprefix(ROOM_PREFIX):
+                room.fail(error)
+
+    def _report_failed_update(self, name: str, error: UnibusError) -> None:
+        """Tell the affected rooms and the watchers that the log `name` may be outdated, and log a warning."""
+        for room_id, room in self._rooms.items():
+            if name in {DIRECTORY, room_log(room_id)}:
+                if isinstance(error, VerificationError | UpgradeRequiredError):
+                    room.fail(error)  # readers and senders must learn that waiting does not help
+                room.mark_stale()
+        self._notify_watchers(None)
+        outage_log().warn(error, f"cannot update the {name} log: {error.message} ({error.code})")

@@ -86,12 +86,7 @@ class Keyring:
         failed_at, error = self._unreadable.get((room.id, epoch), (0, None))
         if error is not None and failed_at == head:
             raise copy(error)
-        key = await self._load(room, epoch)
-        if key is None and self._is_withheld(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
-            # This node may lag behind the one that served the log. Requesting the log up to our head fails over to a
-            # node that has caught up.
-            await self._api.get_records(room_log(room.id), room.head.sequence, room.head.sequence)
-            key = await self._load(room, epoch)
+        key = await self._load_with_failover(room, epoch)
         if key is not None:
             return key
         source = self._source_epoch(room, epoch)
@@ -100,12 +95,7 @@ class Keyring:
                 f"the server withholds the key of epoch {source} of room {room.name!r}; "
                 "ask the operator to run `unibus verify`"
             )
-        if (room.id, source) in self._keys:
-            error = self._broken_link_error(room, source)
-        else:
-            error = self._invalid_keys.get((room.id, source)) or NotFoundError(
-                f"cannot decrypt this part of room {room.name!r}: its key (epoch {epoch}) is from before you joined"
-            )
+        error = self._unreadable_error(room, epoch, source)
         if not self._is_withheld(room, room.epoch.number):
             # Keys only arrive with records, so fetching again is pointless until the log grows.
             self._unreadable[room.id, epoch] = head, error
@@ -119,6 +109,14 @@ class Keyring:
                     return number
         return epoch
 
+    def _unreadable_error(self, room: RoomState, epoch: int, source: int) -> UnibusError:
+        """Return why the key of `epoch` could not be reached from `source`, its `_source_epoch`."""
+        if (room.id, source) in self._keys:
+            return self._broken_link_error(room, source)
+        return self._invalid_keys.get((room.id, source)) or NotFoundError(
+            f"cannot decrypt this part of room {room.name!r}: its key (epoch {epoch}) is from before you joined"
+        )
+
     def _broken_link_error(self, room: RoomState, epoch: int) -> HistoryUnreadableError:
         signer = room.epochs[epoch].signer
         return HistoryUnreadableError(
@@ -128,6 +126,15 @@ class Keyring:
             epoch=epoch,
             signer=signer,
         )
+
+    async def _load_with_failover(self, room: RoomState, epoch: int) -> bytes | None:
+        key = await self._load(room, epoch)
+        if key is None and self._is_withheld(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
+            # This node may lag behind the one that served the log. Requesting the log up to our head fails over to a
+            # node that has caught up.
+            await self._api.get_records(room_log(room.id), room.head.sequence, room.head.sequence)
+            key = await self._load(room, epoch)
+        return key
 
     async def _load(self, room: RoomState, epoch: int) -> bytes | None:
         if epoch == room.epoch.number and room.id in self._announced_keys:

@@ -400,12 +400,26 @@ class LogReplica:
         return cached
 
     async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint) -> None:
-        in_use = state.head != EMPTY_HEAD  # other tasks may read the state during this sync
         self._generations.setdefault(log, checkpoint.generation)
-        trusted_head = checkpoint.head
-        server_head = state.head
-        min_sequence = max(state.head.sequence, trusted_head.sequence)
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
+        reported_head, first_records = await self._fetch_and_apply(log, state, checkpoint)
+        _check_reported_head(log, state, reported_head)
+        _require_head(log, state, checkpoint.head)
+        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
+        self._notify(state, first_records)
+
+    async def _fetch_and_apply(
+        self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint
+    ) -> tuple[Head, Sequence[Record]]:
+        """Fetch the records after the head of `state`, and verify and apply each record.
+
+        Returns:
+            The head that the node reports, and the records of a first sync that observers have yet to receive.
+        """
+        in_use = state.head != EMPTY_HEAD  # other tasks may read the state during this sync
+        trusted_head = checkpoint.head
+        reported_head = state.head
+        min_sequence = max(state.head.sequence, trusted_head.sequence)
 
         def fetch(after: int) -> Awaitable[RecordsPage]:
             return self._api.get_records(log, after, min_sequence)
@@ -415,7 +429,7 @@ class LogReplica:
         async with aclosing(read_pages(fetch, state.head.sequence)) as pages:
             async for page in pages:
                 pending += page.records
-                server_head = page.head
+                reported_head = page.head
                 if any(map(is_unsupported_upgrade, page.records)):
                     await self._stop_at_upgrade(log, state, pending, checkpoint)
                 if in_use:
@@ -427,15 +441,7 @@ class LogReplica:
                 if first_records is not None:
                     first_records += (record for record in pending if isinstance(record, Record))
                 pending.clear()
-        if state.head.sequence < server_head.sequence:
-            raise LogInvalidError(
-                f"the server reports {server_head.sequence} records in the {log} log but returned {state.head.sequence}"
-            )
-        if state.head_at(server_head.sequence) not in {server_head, None}:
-            raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
-        _require_head(log, state, trusted_head)
-        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
-        self._notify(state, first_records or ())
+        return reported_head, first_records or ()
 
     async def _stop_at_upgrade(
         self,
@@ -565,6 +571,16 @@ def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], t
         head = record.head
     if head != trusted_head:
         raise _forked_error(log, trusted_head)
+
+
+def _check_reported_head(log: str, state: Directory | VerifiedRoom, reported_head: Head) -> None:
+    """Check that the records which the node returned lead to the head that the node reports."""
+    if state.head.sequence < reported_head.sequence:
+        raise LogInvalidError(
+            f"the server reports {reported_head.sequence} records in the {log} log but returned {state.head.sequence}"
+        )
+    if state.head_at(reported_head.sequence) not in {reported_head, None}:
+        raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
 
 
 def _require_head(log: str, state: Directory | VerifiedRoom, trusted_head: Head) -> None:

@@ -455,7 +455,9 @@ class Bot:
         if reason := self._explain_refusal(room, message, self._allow, allow):
             return reason  # no answer, because another bot may serve this sender
         if too_old := explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
-            await self._tell(message, f"I did not run {word}: it is too old, or your clock is wrong. Send it again.")
+            await self._send_notice(
+                message, f"I did not run {word}: it is too old, or your clock is wrong. Send it again."
+            )
             if self._queue is not None:  # skipping would count the job as done
                 raise JobError(too_old, retry=False)
         return too_old
@@ -464,10 +466,10 @@ class Bot:
         notice = f"The command {word} failed or timed out. The bot's log has the details."  # which may contain secrets
         try:
             if not await call:
-                await self._tell(message, notice)
+                await self._send_notice(message, notice)
         except (Exception, SystemExit) as error:  # an outage, or a failure that the queue may retry
             if not find_outage(error) and (is_last_attempt.get() or (isinstance(error, JobError) and not error.retry)):
-                await self._tell(message, notice)
+                await self._send_notice(message, notice)
             raise
 
     async def _answer_unknown(self, room: Room, message: Message, word: str) -> None:
@@ -476,11 +478,11 @@ class Bot:
         names = [name for name, (_, allow) in self._commands.items() if not self._explain_refusal(room, message, allow)]
         if matches := get_close_matches(word.casefold(), names, 1, cutoff=0.8):
             subject = "" if room.is_direct else f"{message.sender_id} {word}"  # it may be another bot's command
-            await self._tell(message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
+            await self._send_notice(message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
         elif room.is_direct:
-            await self._tell(message, f"Unknown command {word}. Send {self._prefix}help for a list.")
+            await self._send_notice(message, f"Unknown command {word}. Send {self._prefix}help for a list.")
 
-    async def _tell(self, message: Message, text: str, subject: str = "") -> None:
+    async def _send_notice(self, message: Message, text: str, subject: str = "") -> None:
         """Reply, unless the bot has told someone about `subject`, by default this message, in the last hour."""
         key = sha256(f"notice {self._name} {subject or message.id}".encode()).hexdigest()
         try:

@@ -18,7 +18,7 @@ from unibus.client._context import ClientContext
 from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._logs.naming import find_user
 from unibus.client._membership.invites import new_token, wait_until_used
-from unibus.client._membership.revocation import Revocation, review, update_rooms
+from unibus.client._membership.revocation import Revocation, review, rotate_room_keys
 from unibus.client.values import Device, Invite, User, list_invites, to_device, to_user
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import check_card_version, read_card
@@ -155,7 +155,7 @@ class Admin:
         if user.user == self._context.user:
             return Revocation(user.handle)
         devices = self._context.directory.devices_of(user.user)
-        result = await update_rooms(self._context, user, devices)
+        result = await rotate_room_keys(self._context, user, devices)
         await review(self._context, result, devices)
         return result
 

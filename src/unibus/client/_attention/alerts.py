@@ -209,11 +209,11 @@ class AlertState:
             self._started_at = _start(message)
 
     def _change(self, message: Message) -> None:
-        self._renew(Timing.of_news(message))
+        self._record_news(Timing.of_news(message))
         self.changed = message
         self._repeats = []
 
-    def _renew(self, news: Timing) -> None:
+    def _record_news(self, news: Timing) -> None:
         """Record news, which needs a new acknowledgement."""
         timing = self._timing
         timing.news_id = news.news_id
@@ -257,7 +257,7 @@ class AlertState:
             news = Timing.of_news(self.message)
             news.news_id = f"{self.message.id} steady"
             news.news_at = steady_at
-            self._renew(news)
+            self._record_news(news)
             timing.acknowledge_from = steady_at
 
     def _is_overtaken(self, message: Message) -> bool:

@@ -175,10 +175,10 @@ class Asker:
         self._state: QuestionState | None = None  # once the question is read
         self._position: StartPosition = "now"
         self._harmless: set[str] = set()  # ids of the approvers' messages and frames that were no answers
-        self._loss: str | None = None  # why a frame that may have been an answer was not read
+        self._loss_reason: str | None = None  # why a frame that may have been an answer was not read
         self._has_approved = False  # whether this call has told the room of an approval
         self._near_misses: dict[str, Message] = {}  # not yet explained, by the key of the explanation
-        self._mistaken: set[str] = set()  # the keys of all explanations, so that nobody gets the same one twice
+        self._explanation_keys: set[str] = set()  # the keys of all explanations, so that nobody gets the same one twice
 
     async def wait(self, receipt: Receipt, question: Question) -> Decision:
         """Wait for a question that was just sent, and withdraw it if that fails or is cancelled."""
@@ -191,7 +191,7 @@ class Asker:
 
     async def withdraw(self, question: Question) -> None:
         """Tell the room that nobody waits for an answer, if that is possible within `CLOSE_TIMEOUT`."""
-        await self._close_briefly(Decision(self._id, question, "withdrawn"))
+        await self._try_close(Decision(self._id, question, "withdrawn"))
 
     async def resume(self, check: Callable[[Message, Question], None] | None) -> Decision:
         """Find the question, pass it to `check`, and wait for it. It stays open if that fails or is cancelled."""
@@ -201,7 +201,7 @@ class Asker:
             if state := self._state:
                 if check is not None:
                     check(state.message, state.question)
-                decision = await self._recall(state)
+                decision = await self._decision_if_closed(state)
                 return await self._wait(state.question) if decision is None else decision
         raise NotFoundError(f"you asked no question with the id {self._id!r:.60} in the last week, or it was deleted")
 
@@ -224,7 +224,7 @@ class Asker:
         if self._is_deleted():
             return Decision(self._id, question, "withdrawn")
         expired = Decision(self._id, question, "expired")
-        await self._close_briefly(expired)
+        await self._try_close(expired)
         with suppress(UnibusError, TimeoutError):  # a closing from just before the deadline may have come first
             async with asyncio.timeout(CLOSE_TIMEOUT):
                 await decide()
@@ -266,29 +266,29 @@ class Asker:
 
     def _note_near_miss(self, purpose: str, message: Message) -> bool:
         """Queue an explanation if it is the first for this purpose, and return whether it is."""
-        key = self._key(purpose)
-        is_new = key not in self._mistaken
+        key = self._idempotency_key(purpose)
+        is_new = key not in self._explanation_keys
         if is_new:
-            self._mistaken.add(key)
+            self._explanation_keys.add(key)
             self._near_misses[key] = message
         return is_new
 
     def _note_loss(self, rejection: RejectedFrame) -> None:
         log_rejection(rejection)
         if self._state is not None and _may_hide_answer(rejection, self._state.question):
-            self._loss = f"A message could not be read ({rejection.error.message})"
+            self._loss_reason = f"A message could not be read ({rejection.error.message})"
 
-    async def _recall(self, state: QuestionState) -> Decision | None:
+    async def _decision_if_closed(self, state: QuestionState) -> Decision | None:
         """Return the decision of a closed question. Its answer must still count: it may have come from a thief."""
         await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
         if state._closing is None:
             return None
-        decision = await self._confirm(state, state._closing)
+        decision = await self._verify_closing(state, state._closing)
         if self._has_approved and state._closing.status == "answered" and not decision:
-            await self._reply(self._key("correction"), f"Not approved after all. {_describe(decision)}")
+            await self._reply(self._idempotency_key("correction"), f"Not approved after all. {_describe(decision)}")
         return decision
 
-    async def _confirm(self, state: QuestionState, closing: Closing) -> Decision:
+    async def _verify_closing(self, state: QuestionState, closing: Closing) -> Decision:
         """Check a closing against everything that was read, because a refusal can arrive while it is being sent."""
         withdrawn = Decision(self._id, state.question, "withdrawn")
         expired = Decision(self._id, state.question, "expired")
@@ -302,7 +302,7 @@ class Asker:
             return decision
         if reply is not state.answer:
             return withdrawn
-        if doubt := await self._find_doubt(state):
+        if doubt := await self._explain_lost_refusal(state):
             log.warning("not accepting the answer, because a refusal may be lost: %s", doubt)
             return withdrawn
         is_stale = datetime.now(UTC) > state.question.deadline + APPROVAL_GRACE
@@ -313,10 +313,10 @@ class Asker:
         await self._read(follow=False)  # to the end, because another process may have closed the question
         if (state := self._state) is None:
             return None
-        if (decision := await self._recall(state)) is not None:
+        if (decision := await self._decision_if_closed(state)) is not None:
             return decision
         reply = state.answer
-        doubt = None if reply is None else await self._find_doubt(state)
+        doubt = None if reply is None else await self._explain_lost_refusal(state)
         status = state.status(datetime.now(UTC))
         if status == "open":
             await self._explain_near_misses(state)
@@ -331,7 +331,7 @@ class Asker:
             await self._close(decision)
         return None
 
-    async def _find_doubt(self, state: QuestionState) -> str | None:
+    async def _explain_lost_refusal(self, state: QuestionState) -> str | None:
         """Return why a refusal may be lost. It can be unreadable, deleted, withheld, or voided by a removal."""
         room = self._context.replica.rooms[self._room.id]
         frame = frame_of(state.message)
@@ -353,7 +353,7 @@ class Asker:
                 return f"A message from {directory.handle_of(body.sender)} was deleted"
         if not await self._room.frame_messages(state.message.position):  # retention removes the oldest first
             return "The room's retention limit has removed the question, and perhaps an answer"
-        return self._loss
+        return self._loss_reason
 
     async def _explain_near_misses(self, state: QuestionState) -> None:
         question = state.question
@@ -373,9 +373,11 @@ class Asker:
         else:
             closing = Closing(status="expired" if decision.status == "expired" else "withdrawn")
         member = closing.model_dump(exclude_none=True)
-        await self._reply(self._key("closing"), TextWithMembers(_describe(decision) + detail, closing=member))
+        await self._reply(
+            self._idempotency_key("closing"), TextWithMembers(_describe(decision) + detail, closing=member)
+        )
 
-    async def _close_briefly(self, decision: Decision) -> None:
+    async def _try_close(self, decision: Decision) -> None:
         try:
             async with asyncio.timeout(CLOSE_TIMEOUT):
                 await self._close(decision)
@@ -386,6 +388,6 @@ class Asker:
         target = self._state.message if self._state else self._id
         await self._room.idempotent_sender().send(key, text, reply_to=target, source=self._source)
 
-    def _key(self, purpose: str) -> str:
+    def _idempotency_key(self, purpose: str) -> str:
         """Return an idempotency key, so that a retry, or a second call for the same question, repeats no reply."""
         return sha256(f"{self._id} {purpose}".encode()).hexdigest()[:32]

@@ -88,7 +88,7 @@ def _has_expired(message: Message, now: datetime, max_age: int | None) -> bool:
     return bool(max_age and (now - stored_at(message)).total_seconds() >= max_age)
 
 
-def _has_outlived(state: AlertState | QuestionState, now: datetime, max_age: int | None) -> bool:
+def _is_past_retention(state: AlertState | QuestionState, now: datetime, max_age: int | None) -> bool:
     """Return whether retention has removed an item. An overdue check needs no message."""
     is_overdue = isinstance(state, AlertState) and state.overdue
     return not is_overdue and _has_expired(state.message, now, max_age)
@@ -243,7 +243,7 @@ class OpenItems:
             *(state for state in questions if user_id in state.question.approvers and state.status(now) == "open"),
             *(state for state in self.alerts.values() if state.is_open),
         ]
-        return [state for state in states if not _has_outlived(state, now, max_age)]
+        return [state for state in states if not _is_past_retention(state, now, max_age)]
 
     def gaps(self, now: datetime, max_age: int | None = None) -> list[str]:
         """Return a sentence for each reason why `waiting` may be incomplete.
@@ -255,7 +255,7 @@ class OpenItems:
             max_age: The `max_age` of `Room.retention`. Open alerts that are older are reported.
         """
         alerts = [state for state in self.alerts.values() if state.is_open]
-        expired = [state.message for state in alerts if _has_outlived(state, now, max_age)]
+        expired = [state.message for state in alerts if _is_past_retention(state, now, max_age)]
         handles = [message.handle for message in expired if not _has_expired(message, now - LOOK_BACK, max_age)]
         recorded = [text for text, at in self._gaps.items() if now - at < LOOK_BACK]
         return recorded + describe_removed(handles, "retention")

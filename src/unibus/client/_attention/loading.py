@@ -99,7 +99,7 @@ async def read_since(room: _Room, since: datetime) -> OpenItems:
     """Read everything since a time."""
     items = OpenItems(room.may_write)
     items.searched_since = since if since.timestamp() > 0 else None
-    return await _read_on(room, items, since, START)
+    return await _catch_up(room, items, since, START)
 
 
 async def restore(room: _Room, saved: str) -> OpenItems:
@@ -135,7 +135,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
     _report_removed_questions(room, items, state, found)
     for check in state.checks or ():
         _restore_check(room, items, check, found)
-    items = await _read_on(room, items, state.stored_at, state.position)
+    items = await _catch_up(room, items, state.stored_at, state.position)
     if state.checks is None:  # the version that saved this read past the pings
         recent = await look_back(room)
         items.checks = recent.checks
@@ -210,7 +210,7 @@ def _report_removed_questions(room: _Room, items: OpenItems, state: SavedItems, 
             items._gaps[sentence] = min(now, question.deadline - LOOK_BACK)
 
 
-async def _read_on(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
+async def _catch_up(room: _Room, items: OpenItems, since: datetime, after: Position) -> OpenItems:
     """Apply the messages that came after a position, or were stored after a time."""
 
     def is_new(message: Message) -> bool:

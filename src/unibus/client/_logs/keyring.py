@@ -90,13 +90,13 @@ class Keyring:
         if key is not None:
             return key
         source = self._source_epoch(room, epoch)
-        if self._is_withheld(room, source):
+        if self._is_missing(room, source):
             raise SealedKeyMissingError(
                 f"the server withholds the key of epoch {source} of room {room.name!r}; "
                 "ask the operator to run `unibus verify`"
             )
         error = self._unreadable_error(room, epoch, source)
-        if not self._is_withheld(room, room.epoch.number):
+        if not self._is_missing(room, room.epoch.number):
             # Keys only arrive with records, so fetching again is pointless until the log grows.
             self._unreadable[room.id, epoch] = head, error
         raise copy(error)
@@ -129,7 +129,7 @@ class Keyring:
 
     async def _load_with_failover(self, room: RoomState, epoch: int) -> bytes | None:
         key = await self._load(room, epoch)
-        if key is None and self._is_withheld(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
+        if key is None and self._is_missing(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
             # This node may lag behind the one that served the log. Requesting the log up to our head fails over to a
             # node that has caught up.
             await self._api.get_records(room_log(room.id), room.head.sequence, room.head.sequence)
@@ -142,18 +142,18 @@ class Keyring:
                 self.add(room.id, epoch, self._unseal(room, epoch, self._announced_keys.pop(room.id)))
         # The newest key leads to all others, unless a link is invalid or history is not shared.
         newest = room.epoch.number if room.history == "shared" else epoch
-        if self._is_withheld(room, newest):
+        if self._is_missing(room, newest):
             await self._fetch(room, newest)
         self._follow_links(room, newest, epoch)
         for number in range(epoch, newest):  # otherwise only the nearest valid key can
-            if self._is_withheld(room, number):
+            if self._is_missing(room, number):
                 await self._fetch(room, number)
-            if (room.id, number) in self._keys or self._is_withheld(room, number):
+            if (room.id, number) in self._keys or self._is_missing(room, number):
                 break
         self._follow_links(room, newest, epoch)
         return self.get_cached(room.id, epoch)
 
-    def _is_withheld(self, room: RoomState, epoch: int) -> bool:
+    def _is_missing(self, room: RoomState, epoch: int) -> bool:
         """Return whether the log says that the key was sealed to us, but the server has not provided it."""
         received = (room.id, epoch) in self._keys or (room.id, epoch) in self._invalid_keys
         return not received and room.has_key(self._replica.user, epoch)

@@ -16,7 +16,7 @@ from unibus.client._logs.naming import find_user
 from unibus.client._logs.unknown_devices import find_unknown_devices
 from unibus.client._logs.user_keys import UserKeys
 from unibus.client._membership.invites import new_token, wait_until_used
-from unibus.client._membership.revocation import Revocation, review, update_rooms
+from unibus.client._membership.revocation import Revocation, review, rotate_room_keys
 from unibus.client.values import Device, to_device
 from unibus.crypto.devices import SEED_BYTES, DeviceCard, create_device_card
 from unibus.crypto.identity import Identity, IdentityKeys
@@ -278,7 +278,7 @@ class Devices:
             item.id.nkey for item in devices if item in revoked or item.name in keep
         )
         context.flusher.mark_dirty()  # a failure to save must not prevent the rotations
-        return await update_rooms(context, context.directory.users[context.user], revoked)
+        return await rotate_room_keys(context, context.directory.users[context.user], revoked)
 
     async def review(self, *names: str, since: datetime | None = None) -> Revocation:
         """List what lost devices did, and the commands that undo it.
@@ -422,7 +422,7 @@ async def recover(context: ClientContext, name: str, identity: IdentityKeys) -> 
     await context.writer.replace_user_key(keep=())
     await devices.add(name, identity)
     revoked = [item for item in context.directory.devices_of(context.user) if item.revoked and not item.is_recovery]
-    return await update_rooms(context, context.directory.users[context.user], revoked)
+    return await rotate_room_keys(context, context.directory.users[context.user], revoked)
 
 
 def _as_names(names: Sequence[str]) -> tuple[str, ...]:

@@ -159,7 +159,7 @@ class Reviewer:
 
         def add_undo(record: Record, change: Change) -> Change:
             if self._subject(record) == self.user in room.roles and not room.role_at(self.user, record.sequence - 1):
-                undo = self._leave(room, record)
+                undo = self._leave_commands(room, record)
                 return replace(change, undo=undo, can_leave=len(undo) == 1 and record.type != "room.create")
             undo = self._undo_in_room(room, records, record)
             undo = tuple(command for command in undo if not room.archived or command.startswith("unibus room remove"))
@@ -191,15 +191,15 @@ class Reviewer:
         if not self.is_own:
             grants = (record for record in selected if record.type in _GRANTS and self._subject(record) != self.user)
             selected = [record for record in grants if self._signer(record) in self.suspects]
-        latest = {self._group(record): record for record in selected}
-        counts = Counter(map(self._group, selected))
-        origins = {self._group(record): record for record in self._find_origins(selected)}
+        latest = {self._group_key(record): record for record in selected}
+        counts = Counter(map(self._group_key, selected))
+        to_undo = {self._group_key(record): record for record in self._find_records_to_undo(selected)}
         changes = []
         for key, record in sorted(latest.items(), key=lambda item: -item[1].sequence):
             device = self.directory.devices[self._signer(record)]
             by = f"{self.directory.handle_of(device.user)}/{device.name}"
             change = Change(from_unix_ms(record.at * 1000), record.type, by, self._text(record), counts[key])
-            changes.append(add_undo(origins[key], change) if key in origins else change)
+            changes.append(add_undo(to_undo[key], change) if key in to_undo else change)
         return changes if self.is_own else [change for change in changes if change.undo]
 
     def _split(self, record: Record) -> list[Record]:
@@ -208,26 +208,26 @@ class Reviewer:
             return [record, record._replace(type="room.role", body=bodies.RoomSetRole(user=user, role="owner"))]
         return [record]
 
-    def _group(self, record: Record) -> object:
+    def _group_key(self, record: Record) -> object:
         return self._signer(record), record.type, self._subject(record), getattr(record.body, "role", None)
 
-    def _find_origins(self, selected: Sequence[Record]) -> list[Record]:
+    def _find_records_to_undo(self, selected: Sequence[Record]) -> list[Record]:
         """Return the records to undo: per subject, the first, and after another's also a suspect's first promotion.
 
         Undoing a suspect's later removal or demotion would restore what a go-between had granted.
         """
-        origins: dict[str, dict[bool, Record]] = {}
+        to_undo: dict[str, dict[bool, Record]] = {}
         for record in selected:
             signer = self._signer(record)
             subject = self._subject(record)
             is_suspect = signer in self.suspects or record.type == "user.join"
             if not is_suspect and (self.directory.user_of(signer) == self.user or record.type == "room.leave"):
-                origins.pop(subject, None)  # the user has decided, or a member has left of their own accord
-            elif subject not in origins or record.type == ("room.accept" if subject == self.user else "room.add"):
-                origins[subject] = {is_suspect: record}
+                to_undo.pop(subject, None)  # the user has decided, or a member has left of their own accord
+            elif subject not in to_undo or record.type == ("room.accept" if subject == self.user else "room.add"):
+                to_undo[subject] = {is_suspect: record}
             elif is_suspect and subject != self.user and getattr(record.body, "role", None) in {"owner", "admin"}:
-                origins[subject].setdefault(is_suspect, record)
-        return [record for records in origins.values() for record in records.values()]
+                to_undo[subject].setdefault(is_suspect, record)
+        return [record for records in to_undo.values() for record in records.values()]
 
     def _text(self, record: Record) -> str:
         match record.body:
@@ -272,7 +272,7 @@ class Reviewer:
             return (f"unibus room remove {target}",)
         return (f"unibus room role {target} {before}" if now else f"unibus room add {target} --role {before}",)
 
-    def _leave(self, room: RoomState, record: Record) -> tuple[str, ...]:
+    def _leave_commands(self, room: RoomState, record: Record) -> tuple[str, ...]:
         """The last owner must archive first. Owners who came after `record` do not count: their lines remove them."""
         owners = {user for user, role in room.members(self.directory).items() if role == "owner"}
         is_last = self.user in owners and all(room.role_at(user, record.sequence - 1) != "owner" for user in owners)

@@ -67,7 +67,7 @@ class Revocation:
         return not self.errors and all(room.status != "failed" for room in self.rooms)
 
 
-async def update_rooms(context: ClientContext, revoked: UserEntry, devices: Collection[DeviceEntry]) -> Revocation:
+async def rotate_room_keys(context: ClientContext, revoked: UserEntry, devices: Collection[DeviceEntry]) -> Revocation:
     """Rotate the key of each room that `revoked` has been in, where that is due. One failure does not stop the rest."""
     result = Revocation(revoked.handle, devices=tuple(device.name for device in devices))
     try:
@@ -79,23 +79,23 @@ async def update_rooms(context: ClientContext, revoked: UserEntry, devices: Coll
         result.errors.append(error.message)
         return result
 
-    async def update(room: VerifiedRoom) -> None:
+    async def rotate_room(room: VerifiedRoom) -> None:
         if room.archived or not (revoked.user in room.roles or room.is_former_member(revoked.user)):
             return
         was_due = room.rotation_due(context.directory)
         try:
-            outcome = await _update_room(context, room.id)
+            outcome = await _rotate_if_due(context, room.id)
         except UnibusError as error:
             outcome = AffectedRoom(room.id, context.room_log(room.id).name, "failed", error=error.message)
         if was_due or revoked.user in room.roles or outcome.error:
             result.rooms.append(outcome)
 
-    await for_each(update, rooms, MAX_CONCURRENT_FETCHES)
+    await for_each(rotate_room, rooms, MAX_CONCURRENT_FETCHES)
     result.rooms.sort(key=lambda room: (room.name, room.id))
     return result
 
 
-async def _update_room(context: ClientContext, room_id: str) -> AffectedRoom:
+async def _rotate_if_due(context: ClientContext, room_id: str) -> AffectedRoom:
     log = context.room_log(room_id)
     if log.state.may_write(context.user, context.directory):
         await log.rotate(only_if_due=True)
@@ -109,7 +109,7 @@ async def review(
 ) -> None:
     """Add what one user's `devices` did since a Unix time to `result`. One failure does not stop the rest.
 
-    Call this after `update_rooms`, to include whatever the server slipped in before the rotation.
+    Call this after `rotate_room_keys`, to include whatever the server slipped in before the rotation.
     """
     reviewer = Reviewer(context.directory, context.identity.device, {device.id for device in devices}, since)
     users = {device.user for device in devices}

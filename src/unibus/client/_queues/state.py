@@ -56,7 +56,7 @@ class QueueState:
         self.frames_since_checkpoint = 0
         self.requested_purges: list[Purge] = []
         self._due_at: dict[str, float] = {}
-        self._unchecked: set[str] = set()  # the leases that are in their first half; see `record_round_trip`
+        self._awaiting_round_trip: set[str] = set()  # the leases that are in their first half; see `record_round_trip`
         for job in self.active.values():
             self._start_timer(job, now)
 
@@ -93,7 +93,7 @@ class QueueState:
 
     def needs_round_trip(self, worker: str, now: float) -> bool:
         """Return whether another worker's lease is waiting for `record_round_trip`."""
-        return any(self._due_at[key] <= now and self.active[key].worker != worker for key in self._unchecked)
+        return any(self._due_at[key] <= now and self.active[key].worker != worker for key in self._awaiting_round_trip)
 
     def record_round_trip(self, sent_at: float, now: float) -> None:
         """Note that the caller has read an event that it began to send at `sent_at`, so the bus works.
@@ -101,10 +101,10 @@ class QueueState:
         A missing renewal may be the bus's fault, so a lease stops at its half until then. A slow round trip means an
         outage, after which the holder gets as long again to reconnect.
         """
-        for key in [key for key in self._unchecked if self._due_at[key] <= now]:
+        for key in [key for key in self._awaiting_round_trip if self._due_at[key] <= now]:
             half = self.active[key].wait / 2
             self._due_at[key] = now + half + min(now - sent_at, half + RECONNECT_TIME)
-            self._unchecked.remove(key)
+            self._awaiting_round_trip.remove(key)
 
     def choose_candidates(
         self, worker: str, count: int, waiting: Iterable[JobRef], now: float
@@ -114,7 +114,9 @@ class QueueState:
         # Before this claim is stored, every other worker may finish its jobs and take as many again.
         limit = count + _SPARE_CANDIDATES + 2 * sum(1 for job in others if job.worker) if count else 0
         due = (
-            (job.id, job.revision) for job in others if self._due_at[job.id] <= now and job.id not in self._unchecked
+            (job.id, job.revision)
+            for job in others
+            if self._due_at[job.id] <= now and job.id not in self._awaiting_round_trip
         )
         return tuple(islice(due, limit)), tuple(islice(waiting, limit if len(self.active) < MAX_ACTIVE else 0))
 
@@ -150,7 +152,7 @@ class QueueState:
                 job.attempts = 0
                 self.active[job_id] = self.failed.pop(job_id)
                 self._due_at[job_id] = now
-                self._keep(job_id)
+                self._exempt_from_purges(job_id)
 
     def retry_evicted(self, jobs: Iterable[JobRef], now: float) -> None:
         """Give as many evicted jobs as fit a new set of attempts."""
@@ -158,7 +160,7 @@ class QueueState:
             if self.free_slots and job_id not in self.active and job_id not in self.failed:
                 self.evicted.pop(job_id, None)
                 self._assign(ClaimedJob(job_id, place), "", 0.0, now)
-                self._keep(job_id)
+                self._exempt_from_purges(job_id)
 
     def record_erased(self, erased: tuple[int, str]) -> None:
         """Note a missing frame. It may have finished any earlier job, even one that was retried."""
@@ -181,7 +183,7 @@ class QueueState:
             "if it should run, use `unibus queue retry` as a worker's user"
         )
 
-    def _keep(self, job_id: str) -> None:
+    def _exempt_from_purges(self, job_id: str) -> None:
         self.requested_purges = [
             purge.model_copy(update={"keep": (*purge.keep, job_id)}) for purge in self.requested_purges
         ]
@@ -222,7 +224,7 @@ class QueueState:
     def _start_timer(self, job: ClaimedJob, now: float) -> None:
         is_lease = bool(job.worker and job.wait)
         self._due_at[job.id] = now + (job.wait / 2 if is_lease else job.wait)
-        (self._unchecked.add if is_lease else self._unchecked.discard)(job.id)
+        (self._awaiting_round_trip.add if is_lease else self._awaiting_round_trip.discard)(job.id)
 
     def _fail(self, job: ClaimedJob, failure: Failure, now: float, *, revoked: bool) -> None:
         if revoked and failure.delay is not None:
@@ -246,7 +248,7 @@ class QueueState:
     def _remove(self, job_id: str) -> None:
         for jobs in (self.active, self.failed, self.evicted, self._due_at):
             jobs.pop(job_id, None)
-        self._unchecked.discard(job_id)
+        self._awaiting_round_trip.discard(job_id)
 
 
 def may_retry(job: ClaimedJob, only_from: str | None) -> bool:

@@ -102,7 +102,7 @@ class Worker:
             await cancel_tasks(*self._running.values())
             with suppress(UnibusError, TimeoutError):  # then the leases expire
                 async with asyncio.timeout(LEAVE_TIMEOUT):
-                    await self._queue.send(self._report(leave=True))
+                    await self._queue.send(self._build_update(leave=True))
 
     async def _watch_stop(self) -> None:
         await self._stop.wait()
@@ -299,7 +299,7 @@ class Worker:
         busy = unfinished | {key for key, task in self._running.items() if not task.done()}
         return 0 if self._stop.is_set() or self._is_behind else max(0, self._limits.concurrency - len(busy))
 
-    def _report(self, **fields: object) -> Update:
+    def _build_update(self, **fields: object) -> Update:
         results = {"done": tuple(self._done.values()), "failed": tuple(self._failures.values())}
         return Update.model_validate({"worker": self._id, "lease": self._limits.lease, **results, **fields})
 
@@ -335,7 +335,7 @@ class Worker:
         for reason, number in Counter(failure.error for failure in reject).items():
             log.warning("queue %s: rejecting %d of its jobs: %s", self._queue.name, number, reason)
         skip = tuple(job.id for job, why in refused if not why)
-        return self._report(renew=renew, count=count, reclaim=reclaim, claim=claim, reject=reject, skip=skip)
+        return self._build_update(renew=renew, count=count, reclaim=reclaim, claim=claim, reject=reject, skip=skip)
 
 
 def _refuse(job: ClaimedJob, label: str, sender: str, reason: str) -> Failure:

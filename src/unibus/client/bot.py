@@ -81,7 +81,7 @@ class Bot:
     Invitations are logged, and so are skipped messages, with the reason.
 
     A failing handler is logged and skipped, unless it failed because the bus was down: then the message is handled
-    again. A failing room is logged and retried while the others are served. If the server's logs were rolled back, the
+    again. A failing room is logged and retried while the others are served. If the node's logs were rolled back, the
     bot logs an error every few seconds until `unibus rollback accept` is run for its identity.
 
     Args:
@@ -376,7 +376,8 @@ class Bot:
         return rooms, errors
 
     async def _read_messages(self, room: Room) -> None:
-        # Everything in a direct room is meant for the bot, and nobody joins one twice.
+        # Every message in a direct room is meant for the bot, and nobody can rejoin such a room, so the time of joining
+        # sets no limit.
         added_at = 0 if room.is_direct else self._replica.rooms[room.id].added_at[self.client.user_id]
         joined = datetime.fromtimestamp(min(added_at, time.time()), UTC)
         if self._queue is not None:
@@ -400,7 +401,7 @@ class Bot:
             if command := self._find_command(word):
                 return self._explain_refusal(room, message, self._allow, command[1])
             if self._looks_like_command(word) and not (message.bot or self._message_handlers):
-                return None  # so that only one replica answers
+                return None  # run an unknown command as a job, so that exactly one replica answers
             is_handled = self._message_handlers and (self._include_bots or not message.bot)
             return self._explain_refusal(room, message, self._allow) if is_handled else ""
 
@@ -427,7 +428,7 @@ class Bot:
             )
 
     async def _dispatch(self, room: Room, message: Message, call: _Handler, reason: str | None) -> None:
-        """Pass a message's handlers to `call`, unless there is a `reason` to skip it."""
+        """Run a message's handlers through `call`, unless `reason` or the bot's policy says to skip the message."""
         label = f"message {message.position} from {message.handle} in {room.name}"
         word, *rest = message.text.split(maxsplit=1) or [""]
         if message.bot and not self._include_bots:
@@ -463,7 +464,8 @@ class Bot:
         return too_old
 
     async def _run_command(self, message: Message, word: str, call: Awaitable[bool]) -> None:
-        notice = f"The command {word} failed or timed out. The bot's log has the details."  # which may contain secrets
+        # The notice omits the error, which may contain secrets.
+        notice = f"The command {word} failed or timed out. The bot's log has the details."
         try:
             if not await call:
                 await self._send_notice(message, notice)
@@ -473,17 +475,18 @@ class Bot:
             raise
 
     async def _answer_unknown(self, room: Room, message: Message, word: str) -> None:
-        if self._message_handlers:  # those may have commands of their own
+        if self._message_handlers:  # these handlers may implement commands of their own
             return
         names = [name for name, (_, allow) in self._commands.items() if not self._explain_refusal(room, message, allow)]
         if matches := get_close_matches(word.casefold(), names, 1, cutoff=0.8):
-            subject = "" if room.is_direct else f"{message.sender_id} {word}"  # it may be another bot's command
+            # In a shared room the command may be meant for another bot, so tell each sender only once an hour.
+            subject = "" if room.is_direct else f"{message.sender_id} {word}"
             await self._send_notice(message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
         elif room.is_direct:
             await self._send_notice(message, f"Unknown command {word}. Send {self._prefix}help for a list.")
 
     async def _send_notice(self, message: Message, text: str, subject: str = "") -> None:
-        """Reply, unless the bot has told someone about `subject`, by default this message, in the last hour."""
+        """Reply with a notice, at most once an hour for each `subject`. The default subject is the message's id."""
         key = sha256(f"notice {self._name} {subject or message.id}".encode()).hexdigest()
         try:
             if not message.bot:  # two bots could complain about each other's messages forever
@@ -523,11 +526,11 @@ class Bot:
                     if self._workers.stop.is_set():
                         return
                     running.add(self._workers.spawn(self._answer(room, request), f"request in {room.id}"))
-                    # A replica claims a request by reading it, so a busy one must not read on.
+                    # Reading a request claims it, so a replica that is at its limit must not read the next request.
                     if len(running) >= self._concurrency:
                         _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            if running:  # or the room's next reader would exceed the limit
+            if running:  # wait, or the room's next reader would exceed `concurrency`
                 await asyncio.wait(running)
 
     async def _answer(self, room: Room, request: Request) -> None:
@@ -555,7 +558,7 @@ class Bot:
         except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
-            if (outage := find_outage(error)) is not None:  # not the handler's fault, so it runs again
+            if (outage := find_outage(error)) is not None:  # not the handler's fault, so the caller may retry
                 raise outage from None
             cause = f": {error}" if isinstance(error, JobError) else ""
             log.exception("the handler for %s failed%s", label, cause)
@@ -620,10 +623,10 @@ class _Workers:
                 continue
             except _FATAL_ERRORS:
                 raise
-            except (NotFoundError, ForbiddenError) as error:  # until `ensure` is called again, after a new role
+            except (NotFoundError, ForbiddenError) as error:  # stop until a change of membership calls `ensure`
                 log.warning("stopped serving %s: %s", room.name, error.message)
                 continue
-            except Exception as error:  # whatever a room causes must not reach the others
+            except Exception as error:  # a failure in one room must not stop the other rooms
                 if isinstance(error, RollbackError):  # concerns the whole bus, so `serve` waits for it
                     raise
                 if isinstance(error, UnavailableError | WrongUrlError):

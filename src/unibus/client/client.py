@@ -43,8 +43,8 @@ if TYPE_CHECKING:  # imported on first use, so that a program that only sends st
 class Client:
     """A connection to a bus as one identity. Create it with `connect`.
 
-    Any method that contacts the server can raise `UnavailableError`, `UnknownUserError` after a revocation, and
-    `VerificationError` if the server's data is invalid.
+    Any method that contacts the node can raise `UnavailableError`, `UnknownUserError` after a revocation, and
+    `VerificationError` if the node's data is invalid.
 
     Attributes:
         id: The bus id. Pass it to `connect` as `bus` to pin it.
@@ -139,7 +139,7 @@ class Client:
         """Fetch the rooms that this identity has created, has accepted, or was added to by an admin.
 
         Args:
-            on_missing: Called for each known room that the server no longer has, although this identity never left it.
+            on_missing: Called for each known room that the node no longer has, although this identity never left it.
                 The default logs a warning.
             on_invalid: Called with the id and the error of each room that is left out because its log is invalid or
                 needs a newer unibus. By default an invalid log raises its error, and a log that needs a newer unibus
@@ -231,7 +231,7 @@ class Client:
     ) -> "AsyncGenerator[Event, None]":
         """Follow changes to this identity's rooms and their members, including new rooms and deleted messages.
 
-        The server pushes the changes, and changes made during an outage are reported when the outage ends. To miss no
+        The node pushes the changes, and changes made during an outage are reported when the outage ends. To miss no
         room, call `rooms` first: every room that this client has not seen by then is reported as "added".
 
         Args:
@@ -424,7 +424,7 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
 
 
 def shareable_url(client: Client) -> str:
-    """Return the bus's address for use on another machine, as an invite has it."""
+    """Return the bus's address for use on another machine, in the form that an invite contains."""
     api = client._context.api  # noqa: SLF001 - same module
     return ",".join(map(format_url, shareable_nodes(api.nodes.configured, api.public_url)))
 
@@ -441,13 +441,17 @@ def reuse_logs(client: Client, seconds: float) -> None:
 
 
 def connect_early(client: Client, room: str) -> None:
-    """Log in to NATS while a room is being opened. The client may then send only one message, which it already has."""
+    """Log in to NATS while a room is being opened.
+
+    The client may then send only one message, whose content must have existed before the client connected.
+    `ClientContext.connect_early` explains why.
+    """
     client._context.connect_early(room)  # noqa: SLF001 - as above
 
 
 @contextlib.contextmanager
 def watch_logs(client: Client, on_change: Callable[[], None]) -> Iterator[None]:
-    """Call `on_change` whenever the directory or a room's log grows, also with a record that is no `Event`."""
+    """Call `on_change` for new records of the directory or a room, including records that produce no `Event`."""
 
     def observe(*_: object) -> None:
         on_change()

@@ -106,7 +106,7 @@ _NUMBER = re.compile(r"[0-9]{1,16}")
 
 
 class Bookmark(NamedTuple):
-    """Where a reader resumes: after `position`, unless the server has lost the frame of `checkpoint`."""
+    """Where a reader resumes: after `position`, unless the node has lost the frame of `checkpoint`."""
 
     position: Position
     checkpoint: Checkpoint = NO_CHECKPOINT
@@ -263,7 +263,7 @@ def _check_series(name: str, status: AlertStatus | None, expect: int | None) -> 
 def _add_headers_with_parts(fields: dict[str, object], parts: Sequence[Part], payload: bytes) -> bytes:
     try:
         return add_headers(fields | {"parts": encode_parts(parts)}, payload)
-    except TooLargeError:  # long headers must not cost the alert
+    except TooLargeError:  # drop the digests, so that the alert can still be sent
         return add_headers(fields | {"parts": encode_parts(parts, with_digests=False)}, payload)
 
 
@@ -306,7 +306,10 @@ class MessageRoom(Protocol):
 
 
 class FrameInfo(NamedTuple):
-    """What the messages of one frame share. `size` is their number, and `room_head` the last record that it names."""
+    """What the messages of one frame share.
+
+    `size` is the number of messages. `room_head` is the sequence of the sender's head of the room's log.
+    """
 
     id: str = ""
     envelope: Envelope = Envelope(0, DeviceId(""), b"", 0)
@@ -325,7 +328,7 @@ class Message:
         handle: The sender's handle.
         data: The payload.
         sent_at: When the message was sent, by the sender's clock.
-        position: The message's place in the room, which the server assigns. To resume after the message, pass this
+        position: The message's place in the room, which the node assigns. To resume after the message, pass this
             position or the message itself to `Room.messages`.
     """
 
@@ -347,7 +350,7 @@ class Message:
 
     @property
     def id(self) -> str:
-        """The message's permanent id. It is derived from signed content, so the server cannot change its meaning."""
+        """The message's permanent id. It is derived from signed content, so the node cannot change its meaning."""
         return f"{self._frame.id}-{self.position.offset}"
 
     @property
@@ -494,7 +497,7 @@ class Message:
             whole_frame: Also delete the other messages that were sent in the same frame.
 
         Returns:
-            How many messages of the frame remain. The server erases the ciphertext only when no message remains.
+            How many messages of the frame remain. The node erases the ciphertext only when no message remains.
         """
         if self._room is None:
             raise InvalidInputError("a copied message has no connection: use room.delete_message(message)")
@@ -532,7 +535,7 @@ def status_of(message: Message) -> AlertStatus | None:
 
 
 def started_at_of(message: Message) -> datetime | None:
-    """Return when the sender began trying to send `message`, if it names a time that is not after `sent_at`."""
+    """Return when the sender first tried to send `message`, or None if that time is missing or after `sent_at`."""
     block = message._block  # noqa: SLF001 - same module
     value = block.started_at if block else None
     if type(value) is not int or not 0 <= value <= round(message.sent_at.timestamp() * 1000):
@@ -541,7 +544,7 @@ def started_at_of(message: Message) -> datetime | None:
 
 
 def parts_of(message: Message) -> Parts | None:
-    """Return what `message` says is firing, if it does."""
+    """Return the parts of an alert that `message` lists as firing, or None if it has no such list."""
     block = message._block  # noqa: SLF001 - same module
     return Parts.decode(block.parts) if block else None
 
@@ -555,7 +558,7 @@ def period_of(message: Message) -> int | None:
 
 
 def closing_of(message: Message) -> Closing | None:
-    """Return how `message` claims to close the question that it replies to, if it does."""
+    """Return the `closing` header of a reply to a question, or None. The caller must check who sent the reply."""
     block = message._block  # noqa: SLF001 - same module
     return Closing.decode(block.closing) if block else None
 
@@ -593,7 +596,8 @@ def iter_frame_messages(
 
     `deletions` is checked as each message is yielded, since a slow reader may be far behind.
     Messages with a `kind` are left out, except for the events of queue groups if `queue_events` is set.
-    Those count until they are erased, since only then has the server confirmed the frame number in their deletion.
+    A deleted queue event is still returned until the node erases its frame, because only the erasure confirms the frame
+    number in the deletion record.
 
     Raises:
         FrameInvalidError: A message has malformed headers.
@@ -643,7 +647,8 @@ class RejectedFrame:
     sequence: int
     sender_id: str | None
     error: UnibusError
-    _publisher: str | None = field(default=None, repr=False, compare=False)  # on whose subject the frame arrived
+    # The user on whose NATS subject the frame arrived.
+    _publisher: str | None = field(default=None, repr=False, compare=False)
 
     @property
     def summary(self) -> str:

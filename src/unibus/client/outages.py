@@ -20,7 +20,7 @@ log = logging.getLogger("unibus.client")
 
 
 class OutageLog:
-    """Logs each cause of an outage once a minute, however many rooms, jobs and clients meet it, and then its end."""
+    """Logs each cause of an outage at most once a minute across all rooms, jobs and clients, and logs the recovery."""
 
     def __init__(self) -> None:
         self._repeat_at: dict[str, float] = {}  # by error code, because the text can name a room
@@ -33,7 +33,8 @@ class OutageLog:
         if not is_outage or now >= self._repeat_at.get(error.code, now):
             self._repeat_at[error.code] = now + REPEAT_WARNING_AFTER
             logger.warning("%s", text)
-            if isinstance(error, _ENDED_BY_A_RESPONSE):  # a node with a full disk responds too
+            # A later response does not prove that other errors are over: a node with a full disk responds too.
+            if isinstance(error, _ENDED_BY_A_RESPONSE):
                 self._failing.add("http")
 
     def warn_offline(self, text: str) -> None:
@@ -54,13 +55,13 @@ _outage_logs: WeakKeyDictionary[asyncio.AbstractEventLoop, OutageLog] = WeakKeyD
 
 
 def outage_log() -> OutageLog:
-    """Return the running event loop's log. It outlives a client, which a program may replace in each retry."""
+    """Return the event loop's `OutageLog`. Clients share the log, because each retry may create a new client."""
     loop = asyncio.get_running_loop()
     return _outage_logs.get(loop) or _outage_logs.setdefault(loop, OutageLog())
 
 
 def find_outage(error: BaseException) -> UnibusError | None:
-    """Return the error, or the one in its exception group, that was the bus's fault and not a handler's."""
+    """Return `error` if it reports an outage of the bus, or the first such error in an exception group, or None."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(find_outage, error.exceptions)), None)
     # Some proxies respond with 404 while the node is stopped.
@@ -89,7 +90,7 @@ async def retry_outages(operation: Callable[[], Awaitable[T]]) -> T:
             error = raised if isinstance(raised, UnibusError) else find_outage(raised)
             if error is None or not (isinstance(error, UnavailableError | RollbackError) or error.code == "internal"):
                 raise
-            if isinstance(error, RollbackError):  # it needs the user to act
+            if isinstance(error, RollbackError):  # a rollback needs the user to act
                 log.error("retrying: %s", error.message)  # noqa: TRY400 - users get no traceback
             else:
                 outage_log().warn(error, f"retrying: {error.message}")

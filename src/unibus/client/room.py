@@ -315,15 +315,15 @@ class Room:
 
         Args:
             since: "start", "now", the message or position (or its string form) to read after, or a time, which is
-                compared with when the server stored each message. A message, unlike a position, stays valid if the
-                server is restored from a disk snapshot.
-            follow: Keep waiting for new messages. If false, stop at the current end, as reported by the server.
+                compared with when the node stored each message. A message, unlike a position, stays valid if the
+                node is restored from a disk snapshot.
+            follow: Keep waiting for new messages. If false, stop at the current end, as reported by the node.
             durable: The name of a cursor that is saved beside the state file. Reading resumes there, and `since`
                 applies only to its first use. A message counts as processed when the next one is requested, so after
                 a crash, an exception or a `break`, the latest messages are delivered again.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
             on_rejected: Called for each invalid frame and each gap. The default logs a warning.
-            on_rollback: Called with the error if the server's logs were rolled back. Reading then waits for
+            on_rollback: Called with the error if the node's logs were rolled back. Reading then waits for
                 `unibus rollback accept`. By default the error is raised.
 
         Yields:
@@ -332,7 +332,7 @@ class Room:
         Raises:
             NotFoundError: This identity was removed from the room.
             UnknownUserError: This identity was revoked.
-            VerificationError: The server's logs are invalid.
+            VerificationError: The node's logs are invalid.
             KeyStoreError: The state file or the cursor cannot be written.
             CursorInUseError: Another reader is using the cursor `durable`.
             UnavailableError: `follow` is false, and an outage has lasted for the client's `timeout`.
@@ -395,7 +395,7 @@ class Room:
             max_bytes: If positive, the page is also full once its messages take about this much memory. Provisional.
 
         Returns:
-            The messages, oldest first. Fewer than `limit` means that the server has no earlier messages.
+            The messages, oldest first. Fewer than `limit` means that the node has no earlier messages.
             The exception is a room that a member has flooded with hidden messages. `on_rejected` then gets a
             `LimitReachedError` that names the member. If there are earlier messages, the short page is not empty, so
             you can continue the search with `before`.
@@ -433,7 +433,7 @@ class Room:
             whole_frame: Also delete the other messages of its frame; see `frame_messages`.
 
         Returns:
-            How many messages of the frame remain. The server erases the ciphertext only when no message remains.
+            How many messages of the frame remain. The node erases the ciphertext only when no message remains.
 
         Raises:
             ForbiddenError: This identity is neither the sender nor a room owner.
@@ -515,7 +515,7 @@ class Room:
         try:
             receipt = await sending
         except BaseException:
-            if not sending.withdraw():  # it may be stored, and nobody should answer in vain
+            if not sending.withdraw():  # the question may be stored, and nobody should answer in vain
                 with suppress(UnibusError, TimeoutError):
                     receipt = await asyncio.wait_for(sending, CLOSE_TIMEOUT)
                     await self._asker(receipt.id).withdraw(question)
@@ -586,11 +586,11 @@ class Room:
         return await self._asker(question_id, source).resume(check)
 
     async def open_items(self, since: datetime | str | None = None) -> "OpenItems":
-        """Read the room's questions, alerts and heartbeats, with the errors of `history`. Provisional.
+        """Read the room's questions, alerts and checks, with the errors of `history`. Provisional.
 
         Args:
             since: A time, or the result of `OpenItems.save`, from which to read everything. By default the search looks
-                back seven days, and a year for heartbeats. That search reads the newest messages first, and stops after
+                back seven days, and a year for checks. That search reads the newest messages first, and stops after
                 20,000 messages.
 
         Returns:
@@ -650,7 +650,8 @@ class Room:
         """
         from unibus.client._queues.queue import Queue
 
-        # Unmarked replies would loop with a bot that reacts to every message, and could pass as a person's.
+        # Workers reply with the bot mark. An unmarked reply could pass as a person's, and would start an endless
+        # exchange with a bot that reacts to every message.
         marked = Room(self._context, self._session, bot=True)
         addressed = Room(self._context, self._session, bot=self._bot, to_queue=name)
         return Queue(self._context, self._session, marked, addressed, marked.idempotent_sender(), name, workers)
@@ -872,12 +873,12 @@ class Room:
             One line of printable text. It is empty if there is no topic, or it was not encrypted for this identity.
 
         Raises:
-            VerificationError: The server withholds the room key, or the key is invalid.
+            VerificationError: The node withholds the room key, or the key is invalid.
         """
         return await self._log.topic()
 
     async def set_topic(self, text: str) -> None:
-        """Set the topic, which the server cannot read. Requires the owner role.
+        """Set the topic, which the node cannot read. Requires the owner role.
 
         Args:
             text: One line of at most 256 printable characters. An empty string clears the topic. Earlier topics stay
@@ -891,7 +892,7 @@ class Room:
         await self._log.set_topic(text)
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
-        """Limit how much history the server keeps. Requires the owner role.
+        """Limit how much history the node keeps. Requires the owner role.
 
         Args:
             max_age: Maximum age of a message or file in seconds, or None for no limit.
@@ -942,9 +943,9 @@ class Room:
         Raises:
             ForbiddenError: This identity has no write access.
             InvalidInputError: An argument is invalid, or the file is unreadable or changed during the upload.
-            TooLargeError: The file exceeds the server's size limit.
+            TooLargeError: The file exceeds the node's size limit.
             QuotaExceededError: The storage quota is used up.
-            UnavailableError: The server cannot store the file now.
+            UnavailableError: The node cannot store the file now.
         """
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
@@ -1030,5 +1031,5 @@ def joined_at(room: Room) -> int:
 
 
 async def verify_room_key(room: Room) -> None:
-    """Raise `SealedKeyInvalidError`, which names who sealed it, if this identity was given a wrong current key."""
+    """Raise `SealedKeyInvalidError` if this identity was given an invalid current key. The error names the sealer."""
     await room._log.get_current_key()  # noqa: SLF001 - not public API

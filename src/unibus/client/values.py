@@ -1,4 +1,4 @@
-"""Users, devices, invites and settings as frozen values: copies of the verified logs that later records leave alone."""
+"""Users, devices, invites and settings as frozen copies of the verified state, which later records do not change."""
 
 import time
 from collections.abc import Callable
@@ -107,7 +107,7 @@ class Invite:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How much of a room's history the server keeps. None means no limit.
+    """How much of a room's history the node keeps. None means no limit.
 
     Attributes:
         max_age: Maximum age of a message or file in seconds.

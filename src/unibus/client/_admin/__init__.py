@@ -1,1 +1,1 @@
-"""Administrative operations: backup and storage verification."""
+"""Administrative operations: users, invites, backups, storage verification and nodes."""

@@ -102,7 +102,8 @@ class Admin:
         No role is needed. A new snapshot is made only after the directory changes.
         """
         directory = self._context.directory
-        if self._snapshot is None or self._snapshot[0] != directory.head:  # a number can recur after a rollback
+        # Compare whole heads, because a sequence number can recur after a rollback.
+        if self._snapshot is None or self._snapshot[0] != directory.head:
             self._snapshot = directory.head, _take_snapshot(directory)
         return self._snapshot[1]
 
@@ -227,7 +228,8 @@ class Admin:
         await self._append(
             lambda: InviteCreate(invite=key, role=role, expires=expires, handle=fixed_handle), recovery_code
         )
-        if host is not None:  # nobody has the token yet, so nobody can join before the note, or after it has failed
+        # The token is returned only once the note is stored, so nobody can join without being marked as hosted.
+        if host is not None:
             await self._append(lambda: hosted_note(key, host))
         return token
 

@@ -30,12 +30,12 @@ from unibus.model.backup import SIGNATURE, TAR_TRAILER, member_header, padding, 
 
 READ_SIZE = 2**20
 STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
-"""An operation may take any time, but the node reports progress several times per second."""
+"""There is no total timeout. A read timeout is enough, because the node reports progress several times per second."""
 Model = TypeVar("Model", bound=Response)
 
 
 async def verify_node(context: ClientContext, progress: ProgressHandler) -> DamageReport:
-    """Implement `Admin.verify_storage`."""
+    """Ask the current node to verify its storage, and return the node's report."""
     async with context.api.stream("POST", URL("/v1/verify"), timeout=STREAM_TIMEOUT) as response:
         return await read_result(response, DamageReport, progress)
 
@@ -48,7 +48,7 @@ async def fetch_backup(
     allow_message_loss: bool = False,
     check: Callable[[Path], Awaitable[None]] | None = None,
 ) -> int:
-    """Implement `Admin.backup`."""
+    """Download and sign a backup, create `path` atomically, and return the file's size in bytes."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
     async with create_atomically(path) as (file, partial):
         with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:

@@ -11,33 +11,33 @@ from unibus.client.messages import Message, frame_of, parts_of, started_at_of, s
 from unibus.model.alerts import URGENT, read_priority
 from unibus.model.questions import normalize_reply
 
-MAX_REPEATS = 100  # to which a reply still counts, besides the first
+MAX_REPEATS = 100  # how many of an alert's latest repeats accept a reply, besides the original message
 RECURRENCE = timedelta(hours=20)  # under a day, so that each failure of a daily job is a change
 MAX_CLOCK_LEAD = timedelta(hours=1)  # well above the time for which a signed frame is retried
 FLAP_WINDOW = timedelta(minutes=15)
-FLAP_COUNT = 3  # reopenings within that window
+FLAP_COUNT = 3  # reopenings within `FLAP_WINDOW` that make a series count as flapping
 _RESOLVE = {"resolve", "resolved"}
 COMMANDS = {"ack", "acknowledge", "acknowledged", *_RESOLVE}
 
 
 class OverdueMessage(Message):
-    """The alert of an overdue check. Its reader makes it up, with the id of the series' latest message."""
+    """The alert of an overdue check. Each reader creates the alert locally, with the id of the series' last message."""
 
     __slots__ = ()
 
     @property
     def deleted(self) -> bool:
-        """Never, because deleting a ping must not silence its check."""
+        """Always False, because deleting a ping must not silence its check."""
         return False
 
 
 def stored_at(message: Message) -> datetime:
-    """Return when the server stored a message. Unlike `sent_at`, no member can choose it."""
+    """Return when the node stored a message. Unlike `sent_at`, no member can choose it."""
     return UNIX_EPOCH + timedelta(microseconds=frame_of(message).checkpoint.stored_at)
 
 
 def time_of(message: Message) -> datetime:
-    """Return the time from which deadlines run. Neither the server nor a sender's clock can postpone it alone."""
+    """Return the time from which deadlines run. Neither the node nor a sender's clock can postpone it alone."""
     return min(message.sent_at, stored_at(message))
 
 
@@ -69,30 +69,33 @@ def _is_news(message: Message, previous: Message) -> bool:
 
 
 def _is_recurrence(message: Message, changed: Message) -> bool:
-    """Go by the server's times, which are the same for every reader and which no sender can choose."""
+    """Return whether `message` came so long after `changed` that even a repeat counts as news.
+
+    The node's timestamps are compared, because they are the same for every reader and no sender can choose them.
+    """
     return stored_at(message) - stored_at(changed) >= RECURRENCE
 
 
 def _start(message: Message) -> datetime:
-    if isinstance(message, OverdueMessage):  # any ping ends it, however long that has waited for the bus
+    if isinstance(message, OverdueMessage):  # any ping resolves an overdue alert, however long the ping was delayed
         return UNIX_EPOCH
     return started_at_of(message) or message.sent_at
 
 
 def unless_void(reply: Message | None) -> Message | None:
-    """Drop a reply that was deleted or may be a thief's."""
+    """Return `reply`, or None if the reply was deleted or its device has been revoked."""
     return None if reply is None or reply.deleted or reply.device_revoked else reply
 
 
 class Timing(BaseModel):
-    """What a series remembers beyond its messages. It has no content, and is saved as it is.
+    """The timestamps of a series. They contain no message content, so `OpenItems.save` stores them unchanged.
 
     Attributes:
-        waiting_since: The time of the first news that was not acknowledged before more came.
-        was_urgent: Whether any news since then was urgent.
-        reopened_at: When the server stored its latest reopenings.
-        steady_at: When it stops flapping, or None if it is not flapping.
-        acknowledge_from: When time alone last made news. An earlier acknowledgement has not seen it.
+        waiting_since: The time of the first unacknowledged urgent news, or else of the first unacknowledged news.
+        was_urgent: Whether any news since `waiting_since` was urgent.
+        reopened_at: When the node stored the series' latest reopenings.
+        steady_at: When the series stops flapping, or None if it is not flapping.
+        acknowledge_from: When flapping last ended with the series open. Earlier acknowledgements do not count.
     """
 
     news_id: str
@@ -128,11 +131,13 @@ class AlertState:
     first: Message
     changed: Message
     message: Message
-    _repeats: list[str] = field(default_factory=list, repr=False)  # their ids
+    _repeats: list[str] = field(default_factory=list, repr=False)  # ids of the quiet messages since `changed`
     _acknowledgement: Message | None = field(default=None, repr=False)
     _resolution: Message | None = field(default=None, repr=False)  # a person's reply
-    _end: Message | None = field(default=None, repr=False)  # its sender's alert, which outlasts a void reply
-    _started_at: datetime = field(init=False, repr=False)  # the latest start of its messages, in whatever order
+    # The sender's "resolved" alert, which keeps the series closed even if a person's reply becomes void.
+    _end: Message | None = field(default=None, repr=False)
+    # The latest start time among the series' messages, whatever the order in which they were stored.
+    _started_at: datetime = field(init=False, repr=False)
     _timing: Timing = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -168,7 +173,7 @@ class AlertState:
 
     @property
     def overdue(self) -> bool:
-        """Whether the series opened because a heartbeat was missed, and its sender has not fired since."""
+        """Whether the series opened because a ping was missed, and its sender has not fired since."""
         return isinstance(self.message, OverdueMessage)
 
     @property
@@ -230,7 +235,7 @@ class AlertState:
         return status_of(message) == "firing" and stored_at(message) - stored_at(self._end) < FLAP_WINDOW
 
     def _reopen(self, message: Message) -> None:
-        """Apply a flap."""
+        """Reopen a series that fires again shortly after it was resolved, and detect flapping."""
         timing = self._timing
         at = stored_at(message)
         is_news = not self.flapping or _priority(message) > _priority(self.changed)
@@ -246,7 +251,7 @@ class AlertState:
         self._started_at = _start(message)
 
     def _settle(self, now: datetime) -> None:
-        """Stop flapping if it has been steady until `now`. If it is then open, that is news."""
+        """End flapping if the series has been steady until `now`. A series that is still open then counts as news."""
         timing = self._timing
         steady_at = timing.steady_at
         if steady_at is None or now < steady_at:
@@ -261,16 +266,18 @@ class AlertState:
             timing.acknowledge_from = steady_at
 
     def _is_overtaken(self, message: Message) -> bool:
-        """Return whether a message started no later than one that was stored before it.
+        """Return whether `message` started no later than a message of the series that was stored before it.
 
-        A start long after `message` was signed is from a clock that was ahead. It must not keep the series open.
+        If the series' start time is long after `message` was signed, that time came from a clock that was ahead. Such a
+        time is ignored, so that it cannot keep the series open.
         """
         return _start(message) <= self._started_at and self._started_at - message.sent_at <= MAX_CLOCK_LEAD
 
     def _add_resolution(self, message: Message) -> None:
         if started_at_of(message) and self._is_overtaken(message):
             if self.changed is not self.message and _start(self.changed) < _start(message):
-                self._change(self.message)  # it had recovered in between, so what seemed a repeat is a new failure
+                # The sender recovered between the two alerts, so the apparent repeat is a new failure.
+                self._change(self.message)
                 self._timing.news_id = f"{self.message.id} again"
             return
         if self.is_open and self.flapping:
@@ -279,11 +286,11 @@ class AlertState:
             self._end = message
 
     def _is_current(self, message_id: str) -> bool:
-        """Return whether a reply to this message counts. One to an earlier message must not silence what came later."""
+        """Return whether a reply to this message counts. A reply to an older message must not silence later news."""
         return message_id in self._repeats or message_id == self.changed.id
 
     def _add_reply(self, message: Message) -> None:
-        # By the reply's time, so that it does not matter whether this reader's clock had reached a deadline yet.
+        # Use the reply's time, so that the result is the same whether or not this reader has already passed a deadline.
         at = time_of(message)
         self._settle(at)
         if self.overdue and at < self.message.sent_at and not self.flapping:

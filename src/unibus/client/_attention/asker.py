@@ -1,7 +1,7 @@
-"""Asks a question, waits for its answer, decides, and says so in the room.
+"""Builds a question, waits for its answer, and posts the decision in the room.
 
-An approval comes only from an approver's signed reply. The asker's closing reply records which one it accepted, so that
-a later call returns the same decision; without that reply in the room, a closing approves nothing.
+An approval comes only from an approver's signed reply. The asker's closing reply records which answer was accepted, so
+that a later call returns the same decision. If the approver's reply is not in the room, a closing approves nothing.
 """
 
 # ruff: noqa: SLF001 - the reducer's rules and the question's encoding are not public
@@ -33,10 +33,13 @@ from unibus.model.headers import TextWithMembers
 from unibus.model.questions import DEFAULT_CHOICES, MAX_TIMEOUT, BlockKind, Closing, Question, list_alternatives
 from unibus.model.room import VerifiedRoom
 
-CLOSE_TIMEOUT = 5.0  # seconds for a closing reply that approves nothing, which readers can do without
+CLOSE_TIMEOUT = 5.0  # seconds to try sending "expired" or "withdrawn"; readers do not depend on that reply
 POLL_INTERVAL = 0.25  # seconds; a timer would miss a deletion, and stand still while the machine sleeps
-MAX_HARMLESS = 20_000  # ids; if an owner deletes a later message, the question is withdrawn
-APPROVAL_GRACE = timedelta(minutes=1)  # after the deadline, for a caller who has lost the response and asks again
+# How many ids of the approvers' other messages to remember. If an owner deletes a message that is not remembered, the
+# message may have been a refusal, so the question is withdrawn.
+MAX_HARMLESS = 20_000
+# How long an approval stays valid after the deadline, for a caller who has lost the response and asks again.
+APPROVAL_GRACE = timedelta(minutes=1)
 # These concern one sender's frames. Any other rejection, such as for a bad key or a fork, could hide anyone's answer.
 _SENDER_ERRORS = (FrameInvalidError, FrameMissingError, FrameReorderedError, FrameReplayedError, OldEpochError)
 _SEARCH_AGES = (timedelta(hours=2), MAX_TIMEOUT + timedelta(days=1))  # most questions are recent
@@ -87,11 +90,11 @@ def build_question(
     """Validate the result of `compose_text` and the other arguments of `Room.ask`, and escape what is invisible."""
     if not isinstance(cast("object", timeout), int | float) or not 1 <= timeout <= MAX_TIMEOUT.total_seconds():
         raise InvalidInputError(f"invalid timeout {timeout!r}: use 1 to {MAX_TIMEOUT.total_seconds():.0f} seconds")
-    is_ordered = isinstance(choices, list | tuple)  # any choice of a set could come first, and so approve
+    is_ordered = isinstance(choices, list | tuple)  # a set has no fixed first choice, and the first choice approves
     if not is_ordered or not all(isinstance(label, str) for label in choices):
         raise InvalidInputError(f"invalid choices {choices!r:.200}: expected a list of labels")
     deadline = datetime.fromtimestamp(math.ceil(datetime.now(UTC).timestamp() + timeout), UTC)
-    # The limits apply before any work on each character, and again once the text is spelled out.
+    # `Question` checks the size limits here, before any work on each character, and again after escaping.
     question = Question(text, tuple(choices), (), deadline, block)
     if any("\ud800" <= char <= "\udfff" for char in text):  # Python's stand-ins for bytes that it could not decode
         raise InvalidInputError(f"the question {text!a:.80} is not valid UTF-8, so nobody could read it: convert it")
@@ -145,7 +148,10 @@ def _is_near_miss(state: QuestionState, message: Message) -> bool:
 
 
 def _may_hide_answer(rejection: RejectedFrame, question: Question) -> bool:
-    """Return False only if the fault is confined to someone who may not answer, whose junk must block nothing."""
+    """Return whether a rejected or missing frame could have contained an answer.
+
+    A fault in the frames of a member who is no approver does not count, or that member could block every approval.
+    """
     sender = rejection._publisher or rejection.sender_id
     return sender is None or sender in question.approvers or not isinstance(rejection.error, _SENDER_ERRORS)
 
@@ -165,7 +171,10 @@ class _Room(Protocol):
 
 
 class Asker:
-    """Waits for one question of this user and `source`. `room` sets the bot mark, so its replies are no answers."""
+    """Waits for the answer to one question that this user sent with `source`.
+
+    `room` must set the bot mark, so that the asker's own replies never count as answers.
+    """
 
     def __init__(self, context: ClientContext, room: _Room, question_id: str, source: str | None) -> None:
         self._context = context
@@ -178,10 +187,10 @@ class Asker:
         self._loss_reason: str | None = None  # why a frame that may have been an answer was not read
         self._has_approved = False  # whether this call has told the room of an approval
         self._near_misses: dict[str, Message] = {}  # not yet explained, by the key of the explanation
-        self._explanation_keys: set[str] = set()  # the keys of all explanations, so that nobody gets the same one twice
+        self._explanation_keys: set[str] = set()  # so that nobody gets the same explanation twice
 
     async def wait(self, receipt: Receipt, question: Question) -> Decision:
-        """Wait for a question that was just sent, and withdraw it if that fails or is cancelled."""
+        """Wait for the decision on a question that was just sent. An error or a cancellation withdraws the question."""
         self._position = Position(receipt.sequence, receipt.offset - 1)
         try:
             return await self._wait(question)
@@ -194,7 +203,10 @@ class Asker:
         await self._try_close(Decision(self._id, question, "withdrawn"))
 
     async def resume(self, check: Callable[[Message, Question], None] | None) -> Decision:
-        """Find the question, pass it to `check`, and wait for it. It stays open if that fails or is cancelled."""
+        """Find the question, pass it to `check`, and wait for the decision.
+
+        An error or a cancellation leaves the question open.
+        """
         for age in _SEARCH_AGES:
             self._position = datetime.now(UTC) - age
             await self._read(follow=False)
@@ -265,7 +277,7 @@ class Asker:
         return _is_near_miss(state, message) and self._note_near_miss(message.sender_id, message)
 
     def _note_near_miss(self, purpose: str, message: Message) -> bool:
-        """Queue an explanation if it is the first for this purpose, and return whether it is."""
+        """Queue an explanation of why `message` did not count. Return False if `purpose` has had one already."""
         key = self._idempotency_key(purpose)
         is_new = key not in self._explanation_keys
         if is_new:
@@ -279,7 +291,10 @@ class Asker:
             self._loss_reason = f"A message could not be read ({rejection.error.message})"
 
     async def _decision_if_closed(self, state: QuestionState) -> Decision | None:
-        """Return the decision of a closed question. Its answer must still count: it may have come from a thief."""
+        """Return the decision if the question is closed, or else None.
+
+        The accepted answer is checked again, because its device may since have been revoked as stolen.
+        """
         await self._context.replica.catch_up(self._room.id)  # an announcement of a removal can be late
         if state._closing is None:
             return None
@@ -289,7 +304,7 @@ class Asker:
         return decision
 
     async def _verify_closing(self, state: QuestionState, closing: Closing) -> Decision:
-        """Check a closing against everything that was read, because a refusal can arrive while it is being sent."""
+        """Check a closing against all replies, because a refusal can arrive while the closing is being sent."""
         withdrawn = Decision(self._id, state.question, "withdrawn")
         expired = Decision(self._id, state.question, "expired")
         if closing.status != "answered":
@@ -309,7 +324,10 @@ class Asker:
         return expired if decision.status == "approved" and is_stale else decision
 
     async def _decide(self) -> Decision | None:
-        """Close the question if it is answered. Only the room's first closing is returned, once it is read back."""
+        """Return the decision of a closed question, or else None. If the question is answered, send a closing.
+
+        Only the room's first closing counts, so the decision is returned by a later call that has read that closing.
+        """
         await self._read(follow=False)  # to the end, because another process may have closed the question
         if (state := self._state) is None:
             return None
@@ -332,13 +350,13 @@ class Asker:
         return None
 
     async def _explain_lost_refusal(self, state: QuestionState) -> str | None:
-        """Return why a refusal may be lost. It can be unreadable, deleted, withheld, or voided by a removal."""
+        """Return why a refusal may be unreadable, deleted, withheld or void, or None if no refusal can be lost."""
         room = self._context.replica.rooms[self._room.id]
         frame = frame_of(state.message)
         for reply in state._replies:
             if state._is_refusal(reply) and not reply.deleted:
                 return f"An answer from {reply.handle} no longer counts"
-        # A reader skips the frames of an epoch that it had no part in, and reports nothing.
+        # A reader silently skips the frames of any epoch during which its user was not a member.
         epochs = range(frame.envelope.epoch, room.epoch.number + 1)
         if not all(room.has_key(self._context.user, epoch) for epoch in epochs):
             return f"{state.message.handle} was not in the room for a time"
@@ -346,7 +364,8 @@ class Asker:
             body = record.body
             if not isinstance(body, RoomDelete) or body.sender not in state.question.approvers:
                 continue
-            # People may take back their own words. An owner could lie about where another's message was.
+            # Approvers may delete their own messages. Other deletions are judged by message id, because an owner could
+            # lie about the deleted message's position.
             directory = self._context.directory
             is_own = directory.user_of(record.device) == body.sender and record.device not in directory.revoked_devices
             if not is_own and body.message_id not in self._harmless:

@@ -1,6 +1,6 @@
-"""Heartbeats: a series whose sender has said when its next message is due. No I/O or clocks.
+"""Checks: series of alerts whose sender has said when the next ping is due. No I/O or clocks.
 
-A check needs none of its messages once it has read them, so neither deletion, retention nor the server can end it.
+A check copies what it needs from each message, so neither deletion, retention nor the node can end a known check.
 """
 
 from dataclasses import dataclass, field
@@ -50,7 +50,7 @@ class LastHeard(BaseModel):
 
 @dataclass(slots=True, eq=False)
 class CheckState:
-    """A heartbeat that is expected. Get it from `OpenItems`. Provisional.
+    """A check, which expects a ping by a deadline. Get it from `OpenItems`. Provisional.
 
     Attributes:
         message: The alert that opens if the check is overdue. This alert has the id and position of the series' latest

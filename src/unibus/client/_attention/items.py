@@ -27,11 +27,11 @@ from unibus.model.alerts import read_priority
 from unibus.model.questions import normalize_reply
 from unibus.model.sizes import pluralize
 
-# For each of a room's questions, alerts and checks.
+# The limits on counts apply separately to a room's questions, alerts and checks. Checks have no limit on bytes.
 MAX_PER_SOURCE = 100
 MAX_PER_SENDER = 500
 MAX_SENDER_BYTES = 4 * 2**20
-SMALL_BYTES = 2048  # small ones are bounded by their number
+SMALL_BYTES = 2048  # messages up to this size skip the limit on bytes, because the limits on counts bound them
 LOOK_BACK = timedelta(days=7)
 _State = TypeVar("_State", AlertState, QuestionState, CheckState)
 
@@ -54,7 +54,11 @@ class SavedQuestion(BaseModel):
 
 
 class SavedItems(BaseModel):
-    """The last message that was applied, and by id, the frame of each message that the open items consist of."""
+    """The format of `OpenItems.save`.
+
+    `position` and `stored_at` describe the last applied message. `messages` maps the id of each message that the saved
+    items need to the sequence of its frame.
+    """
 
     position: Position
     stored_at: AwareDatetime
@@ -62,14 +66,15 @@ class SavedItems(BaseModel):
     # Each series' ids: of its first, changed and latest message, its acknowledgement and resolution, and its repeats.
     alerts: list[tuple[tuple[str, str, str, str | None, str | None], list[str]]]
     gaps: dict[str, AwareDatetime]
-    # 0.2.0 writes none of these, and ignores them.
+    # unibus 0.2.0 neither writes nor reads the fields below.
     senders: dict[str, tuple[str, str]] = {}  # the user id and handle, by the id of each series' latest message
     searched_since: AwareDatetime | None = Field(default_factory=lambda: datetime.now(UTC) - LOOK_BACK)
     started_at: dict[str, AwareDatetime] = {}  # of each series, by the id of its latest message
-    # Nor does 0.2.1. Overdue alerts are only in `checks`, or it would show their pings as open alerts.
+    # unibus 0.2.1 neither writes nor reads the fields below. Overdue alerts are saved only in `checks`, because 0.2.1
+    # would show their pings as open alerts.
     timing: dict[str, Timing] = {}  # by the id of each series' latest message
     checks: list[SavedCheck] | None = None
-    # Nor does 0.3.0.
+    # unibus 0.3.0 neither writes nor reads the field below.
     unanswered: dict[str, SavedQuestion] = {}  # by message id
 
 
@@ -112,9 +117,10 @@ def _is_open(state: AlertState | QuestionState | CheckState, now: datetime) -> b
 def _is_worth_saving(state: AlertState, now: datetime) -> bool:
     if state.overdue:
         return False
-    if state._end and state.resolution is state._end:  # it could flap, unlike one that a person has closed
+    if state._end and state.resolution is state._end:  # a series that its sender resolved can still flap
         return now - stored_at(state._end) < FLAP_WINDOW
-    # Whoever closed it with a reply could delete that, and would so have hidden it without leaving a name.
+    # Keep a series that a reply has closed, so that deleting the reply reopens the series. Otherwise a member could
+    # hide an alert anonymously.
     reply = None if state._end else state.resolution
     return state.is_open or (reply is not None and now - stored_at(reply) < LOOK_BACK)
 
@@ -133,7 +139,7 @@ def _list_messages(state: AlertState | QuestionState) -> set[Message]:
 
 
 class OpenItems:
-    """The state of a room's questions, alerts and heartbeats, computed from its messages. Provisional.
+    """The state of a room's questions, alerts and checks, computed from its messages. Provisional.
 
     `Room.open_items` returns an instance that has read the room. For each kind of item, the instance keeps 100 items
     per sender and source, and 500 items or 4 MiB per sender. A sender who floods the room therefore hides only their
@@ -145,7 +151,7 @@ class OpenItems:
     Attributes:
         questions: The open and the recently closed questions, oldest first, by message id.
         alerts: The open and the recently closed series, oldest first, by `series_of`.
-        checks: The heartbeats, by `series_of`. `advance` adds overdue heartbeats to `alerts`.
+        checks: The checks, by `series_of`. `advance` adds overdue checks to `alerts`.
         revision: A number that rises whenever `advance` changes something.
         searched_since: Items from before this time may be missing. None if no older messages were left out.
     """
@@ -158,7 +164,8 @@ class OpenItems:
         self.searched_since: datetime | None = None
         self._may_write = may_write
         self._last: Message | None = None
-        self._gaps: dict[str, datetime] = {}  # each sentence, and the time of the latest message that it may hide
+        # For each sentence of `gaps`, the time of the latest message that may be missing.
+        self._gaps: dict[str, datetime] = {}
 
     @property
     def position(self) -> Position:
@@ -190,7 +197,7 @@ class OpenItems:
 
     @staticmethod
     def is_ping(message: Message) -> bool:
-        """Return whether a message is a heartbeat's ping, which is news only if it closes an alert."""
+        """Return whether a message is a check's ping, which is news only if it closes an alert."""
         return period_of(message) is not None and message.question is None
 
     def add(self, message: Message) -> None:
@@ -291,7 +298,7 @@ class OpenItems:
         messages = [message for state in questions for message in (state.message, *state._replies)]
         series = []
         for state in alerts:
-            resolution = state._end or state.resolution  # its sender's, which outlasts a reply that becomes void
+            resolution = state._end or state.resolution  # prefer the sender's alert, because a reply can become void
             parts = state.first, state.changed, state.message, state.acknowledgement, resolution
             messages += filter(None, parts)
             part_ids = [part.id if part else None for part in parts]
@@ -333,7 +340,7 @@ class OpenItems:
         return saved
 
     def _limit_count(self, states: dict[str, _State], new: Message) -> None:
-        """Drop one item if `new` has opened one too many. That can be the new item itself."""
+        """Drop one item if `new` has put its sender or source over the limit. The new item itself may be dropped."""
         own = {key: state for key, state in states.items() if state.message.sender_id == new.sender_id}
         sources = {key: state.message.source for key, state in own.items()}
         counts = Counter(sources.values())
@@ -346,7 +353,7 @@ class OpenItems:
             return
         victim = next((key for key in crowded if not _is_open(own[key], now)), None)
         if victim is None:
-            # The least important of the busiest source, and of several such, the oldest.
+            # Drop the least important item of the busiest source. Among equals, drop the oldest.
             victim = min(crowded, key=lambda key: (-counts[sources[key]], _importance(own[key])))
             self._gaps[f"{new.handle} had so many open items that some are not listed"] = now
         del states[victim]
@@ -356,7 +363,8 @@ class OpenItems:
         sources = Counter[str | None]()
         now = stored_at(new)
         for key, state in states.items():
-            if state.message.sender_id == new.sender_id:  # only its own count, or a long reply could hide an item
+            # Count only the sender's own messages, or another member's long reply could evict an item.
+            if state.message.sender_id == new.sender_id:
                 sizes[key] = sum(part.footprint for part in _list_messages(state) if part.sender_id == new.sender_id)
                 sources[state.message.source] += sizes[key]
 
@@ -383,11 +391,12 @@ class OpenItems:
                     state._add_reply(message)
 
     def _add_check_reply(self, check: CheckState, reply: Message) -> None:
-        """Go by the reply's time, so that a reply to a ping does not acknowledge what happens later."""
+        """Apply a reply to a check as of the reply's time, so that an early reply cannot acknowledge a later alert."""
         is_late = time_of(reply) >= check.due_at
         if is_late:
             self._open_overdue(check)
-        if is_resolve(reply) and (is_late or check._last.resolved):  # otherwise it is meant for a failure
+        # While the sender reports a failure, "resolved" closes only that alert, and the check stays active.
+        if is_resolve(reply) and (is_late or check._last.resolved):
             self._retire(check, reply)
 
     def _retire(self, check: CheckState, reply: Message) -> None:

@@ -19,7 +19,7 @@ PAGE_SIZE = 250
 PAGE_BYTES = 2 * 2**20
 NEIGHBOURS = 25  # reading this many messages costs about as much as opening another delivery
 NEIGHBOURS_BYTES = 2**20
-# Looking back stops early at either of these.
+# `look_back` stops early when it reaches either of these limits.
 MAX_MESSAGES = 20_000
 MAX_BYTES = 64 * 2**20
 CHECK_LOOK_BACK = timedelta(seconds=MAX_PERIOD) + LOOK_BACK
@@ -45,7 +45,11 @@ class _Room(Protocol):
 
 
 async def look_back(room: _Room, *, find_old_checks: bool = True) -> OpenItems:
-    """Read the last week, newest first. Searching on for the checks that have not pinged since can take seconds."""
+    """Read the last week's messages, newest first.
+
+    With `find_old_checks`, also search older messages for checks that have not pinged this week, which can take
+    seconds.
+    """
     items = OpenItems(room.may_write)
     now = datetime.now(UTC)
     since = now - LOOK_BACK
@@ -114,7 +118,9 @@ async def restore(room: _Room, saved: str) -> OpenItems:
     found = await _fetch(room, state.messages)
     for message in sorted(found.values(), key=lambda message: message.position):
         items.add(message)
-    items.alerts = {}  # folding only some of a series' messages can take a change for a repeat
+    # Rebuild the alerts from the saved ids. With only some of a series' messages, `add` can mistake a change for a
+    # repeat.
+    items.alerts = {}
     items.checks = {}
     for ids, repeats in state.alerts:
         # Any of these may be gone.
@@ -136,7 +142,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
     for check in state.checks or ():
         _restore_check(room, items, check, found)
     items = await _catch_up(room, items, state.stored_at, state.position)
-    if state.checks is None:  # the version that saved this read past the pings
+    if state.checks is None:  # saved by a version without checks, which ignored the pings
         recent = await look_back(room)
         items.checks = recent.checks
         items.alerts |= {key: series for key, series in recent.alerts.items() if series.overdue}
@@ -146,7 +152,7 @@ async def restore(room: _Room, saved: str) -> OpenItems:
 def _restore_check(room: _Room, items: OpenItems, saved: SavedCheck, found: Mapping[str, Message]) -> None:
     retirement = found.get(saved.retirement[1]) if saved.retirement else None
     if saved.retirement and retirement is None and not room._is_deleted(*saved.retirement):
-        return  # retention has removed the reply, which does not undo it
+        return  # retention has removed the reply that retired the check, so the check stays retired
     check = CheckState(saved.last, cast("MessageRoom", room))
     key = items.series_of(check.message)
     items.checks[key] = check
@@ -161,9 +167,9 @@ def _restore_check(room: _Room, items: OpenItems, saved: SavedCheck, found: Mapp
 
 
 async def _fetch(room: _Room, frames: Mapping[str, int]) -> dict[str, Message]:
-    """Return the messages that are still stored, by id, given the sequence of each one's frame.
+    """Return the messages that are still stored, by id. `frames` maps each message id to its frame's sequence.
 
-    Only the id tells whether it is still that message, because a restored bus uses positions again.
+    The fetched messages are matched by id, because a restored bus reuses positions.
     """
     positions = {Position.parse(f"{sequence}.{key.partition('-')[2]}") for key, sequence in frames.items()}
     return {message.id: message for message in await fetch_messages(room, positions) if message.id in frames}
@@ -202,7 +208,7 @@ def _list_removed(room: _Room, state: SavedItems, found: Container[str]) -> list
 
 
 def _report_removed_questions(room: _Room, items: OpenItems, state: SavedItems, found: Container[str]) -> None:
-    """Add a gap, which lasts until its deadline, for each unanswered question that is gone but was not deleted."""
+    """Report each unanswered question that is gone but was not deleted as a gap, until the question's deadline."""
     now = datetime.now(UTC)
     for message_id, question in sorted(state.unanswered.items(), key=lambda item: item[1].deadline):
         if message_id not in found and not room._is_deleted(question.sender_id, message_id):
@@ -234,9 +240,9 @@ async def _catch_up(room: _Room, items: OpenItems, since: datetime, after: Posit
 async def _read_from_earlier(room: _Room, since: datetime, after: Position) -> AsyncGenerator[Message, None]:
     """Yield the messages from a time or a position, whichever is earlier. `START` means that only the time counts.
 
-    Only the time stays valid after a restore, and only the position after the server's clock is set back.
+    Only the time stays valid after a restore, and only the position after the node's clock is set back.
     """
-    # The server rounds the time, so ask for a little more.
+    # The node rounds the time, so ask for a little more.
     async with aclosing(room.messages(since - timedelta(seconds=1), follow=False)) as messages:
         first = await anext(messages, None)
         if first is not None and (after == START or first.position <= after):

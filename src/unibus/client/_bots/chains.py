@@ -29,7 +29,8 @@ class BotChains:
     def __init__(self, max_depth: int = DEFAULT_MAX_DEPTH) -> None:
         self._max_depth = max_depth
         self._max_answers = (max_depth + 1) // 2  # enough for two bots to take turns up to `max_depth`
-        # The sender is verified and the chain is not, so a false mark uses up only its own sender's share.
+        # The ids of the answered messages, by chain and sender. A sender can forge the chain but not their own id, so a
+        # forged chain uses up only that sender's allowance of answers.
         self._answered = OrderedDict[tuple[str, str], set[str]]()
 
     def explain_cutoff(self, message: Message) -> str | None:
@@ -103,6 +104,8 @@ def next_mark(reply_to: object) -> BotMark:
         return BotMark(1, None)
     depth = min(parent.bot_depth + 1, MAX_NUMBER)
     chain = parent.bot_chain
-    if number:  # each further task gets its own chain; all bots derive the same ones, so their number stays bounded
+    # Each answer after the first starts its own chain. All bots derive the same chain ids, so the number of chains
+    # stays bounded.
+    if number:
         chain = sha256(f"{chain} {depth} {number}".encode()).hexdigest()[:32]
     return BotMark(depth, chain)

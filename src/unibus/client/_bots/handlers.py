@@ -29,11 +29,11 @@ async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:
 
 
 def extend_timeout(seconds: float) -> None:
-    """Give the handler that calls this, if any, more time."""
+    """Extend the timeout of the running handler by `seconds`. Outside a handler, do nothing."""
     limit = _limit.get()
     if limit is None:
         return
     deadline = limit.when()
     if deadline is not None:
-        with suppress(RuntimeError):  # a task that the handler started has outlived it
+        with suppress(RuntimeError):  # the handler has ended, and the caller is a task that it started
             limit.reschedule(deadline + seconds)

@@ -69,7 +69,8 @@ def explain_refusal(
             return f"{item.handle} is no longer in the room"
         if isinstance(item, Message) and frame_of(item).envelope.device in directory.revoked_devices:
             return f"it is from a device of {item.handle} that has been revoked"
-    if role == "owner" and room.is_direct:  # anyone whom a bot writes to owns their direct room
+    # Both users own a direct room, so otherwise anyone with a direct room would match "role:owner".
+    if role == "owner" and room.is_direct:
         role = "member"
     for allow in allow_lists:
         if not allow.permits(item.handle, role):
@@ -80,9 +81,9 @@ def explain_refusal(
 def explain_earlier(sent_at: datetime, stored_at: float, first_run: datetime, joined: datetime) -> str | None:
     """Return why a message predates the bot's service in a room, or None if it does not.
 
-    The server chooses where a delivery starts, so the signed `sent_at` is the safeguard. `stored_at`, in Unix seconds,
-    is only the server's word. It is exact where `sent_at` needs a margin: for what a cursor missed while the bot was
-    not a member.
+    The node chooses where a delivery starts, so the signed `sent_at` is the safeguard, with a margin for clock skew.
+    `stored_at`, in Unix seconds, is only the node's claim, but needs no margin. `stored_at` excludes the messages that
+    were stored while the bot was not a member, which an old cursor would still deliver.
     """
     start, event = max((first_run, "first ran"), (joined, "joined the room"))
     if (early := (start - sent_at).total_seconds()) > MAX_CLOCK_SKEW:
@@ -93,7 +94,10 @@ def explain_earlier(sent_at: datetime, stored_at: float, first_run: datetime, jo
 def explain_command_age(
     sent_at: datetime, now: datetime, max_age: float | None, name: str = "max_command_age"
 ) -> str | None:
-    """Return why a command is too old to run, or None. One from the future could be held back for too long."""
+    """Return why a command is too old to run, or None.
+
+    A command that is dated in the future is refused too, because a node could delay it for longer than `max_age`.
+    """
     age = (now - sent_at).total_seconds()
     if max_age is None or -MAX_CLOCK_SKEW <= age <= max_age + MAX_CLOCK_SKEW:
         return None

@@ -221,15 +221,18 @@ class LogWriter:
                 signer = replace(signer, identity=self.recovery_identity(recovery_code))
             if (change := body()) is None:
                 return None
-            check_signer_rank(self._replica.directory, signer.identity.device, change)  # the daemon would audit it
+            # Fail locally, because the daemon would write the refused record to its audit log.
+            check_signer_rank(self._replica.directory, signer.identity.device, change)
             return signer.sign_directory_record(self._replica.directory, change)
 
         await self.append(build)
 
     async def replace_user_key(self, keep: Collection[DeviceId] | None = None) -> None:
-        """Revoke all other devices but `keep`, by default none, and replace the user key if it is then exposed.
+        """Revoke the user's other devices that are not in `keep`, and replace the user key.
 
-        The devices to keep are given, and not those to revoke, so that one that is added meanwhile does not survive.
+        If `keep` is None, all devices are kept. If no device is revoked, the key is replaced only if it is exposed.
+
+        The caller lists the devices to keep, so that a device which is added during the call is revoked too.
         """
 
         def body() -> StrictModel | None:
@@ -240,7 +243,7 @@ class LogWriter:
         await self.append_directory(body)
 
     def recovery_identity(self, code: str) -> IdentityKeys:
-        """Return the device of a recovery code, or raise `InvalidInputError` unless it is this user's current one."""
+        """Return the keys of the user's current recovery code. Raise `InvalidInputError` for any other `code`."""
         identity = recovery_identity(code, self._replica.bus)
         current = self._replica.directory.recovery_key(self._replica.user)
         if current is None or current.id != identity.device:
@@ -286,14 +289,15 @@ class LogWriter:
         async def attempt() -> None:
             nonlocal since
             await self._sync_logs(log, since, as_invitee=as_invitee)
-            since = inf  # if `build` meets a conflict, a log is outdated
+            since = inf  # if `build` raises a conflict, a log is outdated, so the retry must sync again
             change = await _build_change(build)
             if change is None:
                 return
             try:
                 await self._api.append(change.log, change.record, change.sealed)
             except HeadConflictError:
-                # The next attempt shares the following sync, or a busy writer could stay one request ahead forever.
+                # The next attempt reuses the sync of `_was_appended`. With a second sync, a busy writer could stay one
+                # request ahead forever.
                 since = time.monotonic()
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
@@ -339,7 +343,7 @@ class LogWriter:
             return  # the log has grown since the change was signed, for example
 
     async def _confirm(self, change: SignedChange) -> None:
-        """Read the record back. If the server only pretended to store a removal, the old key would stay in use."""
+        """Read the record back. If the node only pretended to store a removal, the old key would stay in use."""
         record = read_record(change.record)
         try:
             in_log = await self._is_in_log(change)

@@ -1,6 +1,6 @@
 """Retries a change when another record was appended first.
 
-Retries are limited in time, because a server could report conflicts forever.
+Retries are limited in time, because a node could report conflicts forever.
 """
 
 import asyncio
@@ -11,7 +11,8 @@ from typing import TypeVar
 from unibus._errors import ContentionError, HeadConflictError
 
 CONFLICT_TIMEOUT = 30.0
-_ATTEMPTS_PER_PAUSE = 4  # only an attempt that follows a conflict at once can overtake a writer that never pauses
+# Most retries are immediate, because only an immediate retry can overtake a writer that never pauses.
+_ATTEMPTS_PER_PAUSE = 4
 _MAX_RETRY_DELAY = 0.1  # seconds
 T = TypeVar("T")
 

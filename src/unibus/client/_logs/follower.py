@@ -1,4 +1,4 @@
-"""Updates the logs when the server announces new records, and reports failures to the open rooms.
+"""Updates the logs when the node announces new records, and reports failures to the open rooms.
 
 Each log has at most one update task. A record inside an announcement is verified like a fetched one, and is used only
 if nobody but a node could have sent it: a record that a member signed but never appended would fork this client's log
@@ -82,7 +82,7 @@ class LogFollower:
                 self._notify_watchers(room_id)
             if state is None or room_id not in self._rooms:
                 self.missed_until = time.monotonic()  # the log's first sync may be in flight
-                return  # it may be an invitation, whose log is not worth fetching
+                return  # the record may be an invitation, and that room's log is not worth fetching
         if isinstance(sealed, str):
             self._keyring.offer(room_id, sealed)
         raw = record.encode("ascii", "replace") if self.accepts_records and isinstance(record, str) else None
@@ -123,7 +123,8 @@ class LogFollower:
             if records is None or not await self._replica.apply_announced(name, records):
                 await self._replica.sync(name, self._scheduled_at[name] if records is None else inf)
             if name == DIRECTORY and self._replica.user in self._replica.directory.exposed:
-                await self._writer.replace_user_key()  # a bot may run for months after an admin's lock
+                # An admin has locked this user. `connect` also replaces the key, but a bot may not restart for months.
+                await self._writer.replace_user_key()
         except (NotFoundError, UnknownUserError) as error:
             self._report_lost_access(name, error)
         except UnibusError as error:

@@ -1,7 +1,7 @@
 """Caches room keys in memory. Every key is checked against its commitment in the room's signed log.
 
-With shared history, each epoch has a *link*: the previous epoch's key, encrypted with its own. A new member follows the
-links to get the older keys.
+With shared history, each epoch has a *link*: the previous epoch's key, encrypted with the new epoch's key. A new member
+follows the links to get the older keys.
 """
 
 from contextlib import suppress
@@ -31,7 +31,7 @@ class Keyring:
         self._keys: dict[tuple[str, int], bytes] = {}
         self._invalid_keys: dict[tuple[str, int], SealedKeyInvalidError] = {}
         self._unreadable: dict[tuple[str, int], tuple[int, UnibusError]] = {}
-        """Epochs that cannot be decrypted: the room's log sequence at that time, and the error.
+        """For each epoch that cannot be decrypted: the sequence of the room's head when loading failed, and the error.
 
         Errors are copied before raising, because a reused exception accumulates tracebacks and keeps their locals
         alive.
@@ -75,7 +75,7 @@ class Keyring:
 
         Raises:
             NotFoundError: This identity has left the room, or joined after `epoch` and history is not shared.
-            SealedKeyMissingError: The server withholds a key that the log says was sealed to this identity.
+            SealedKeyMissingError: The node withholds a key that the log says was sealed to this identity.
             SealedKeyInvalidError: The sealed key does not match the commitment in the log.
             HistoryUnreadableError: A link between a later epoch and this one is invalid.
         """
@@ -102,7 +102,10 @@ class Keyring:
         raise copy(error)
 
     def _source_epoch(self, room: RoomState, epoch: int) -> int:
-        """Return the epoch whose key should lead to that of `epoch`: with shared history, the nearest one we hold."""
+        """Return the epoch whose key is needed to get the key of `epoch`.
+
+        With shared history, this is the first epoch from `epoch` on whose key is cached or was sealed to this user.
+        """
         if room.history == "shared":
             for number in range(epoch, room.epoch.number + 1):
                 if (room.id, number) in self._keys or room.has_key(self._replica.user, number):
@@ -145,7 +148,8 @@ class Keyring:
         if self._is_missing(room, newest):
             await self._fetch(room, newest)
         self._follow_links(room, newest, epoch)
-        for number in range(epoch, newest):  # otherwise only the nearest valid key can
+        # If a link was invalid, only the first valid key from `epoch` on can still lead to the key of `epoch`.
+        for number in range(epoch, newest):
             if self._is_missing(room, number):
                 await self._fetch(room, number)
             if (room.id, number) in self._keys or self._is_missing(room, number):
@@ -154,7 +158,7 @@ class Keyring:
         return self.get_cached(room.id, epoch)
 
     def _is_missing(self, room: RoomState, epoch: int) -> bool:
-        """Return whether the log says that the key was sealed to us, but the server has not provided it."""
+        """Return whether the log says that the key was sealed to this user, but the key has not been received yet."""
         received = (room.id, epoch) in self._keys or (room.id, epoch) in self._invalid_keys
         return not received and room.has_key(self._replica.user, epoch)
 
@@ -167,7 +171,10 @@ class Keyring:
                 return key
 
     async def _fetch(self, room: RoomState, first: int) -> None:
-        """Fetch the key of epoch `first`, and as many later ones as were needed so far, so that batches double."""
+        """Fetch a batch of keys, starting with the key of epoch `first`.
+
+        Each batch is one key larger than the room's cache, so the batch size doubles, up to `MAX_PAGE_SIZE`.
+        """
         limit = min(1 + sum(room_id == room.id for room_id, _ in (*self._keys, *self._invalid_keys)), MAX_PAGE_SIZE)
         after = room.epochs[first].start_sequence - 1
         for item in (await self._fetch_page(room.id, after, limit)).keys:
@@ -187,7 +194,7 @@ class Keyring:
             try:
                 return await self._api.get_keys(room_log(room), after, limit)
             except NotFoundError:
-                # Check the log. Trusting a 404 would let the server hide all messages whose keys are not cached.
+                # Check the log. Trusting a 404 would let the node hide all messages whose keys are not cached.
                 head = (await self._replica.sync_room(room)).head
                 if head == denied_at:
                     return KeysPage(keys=[])

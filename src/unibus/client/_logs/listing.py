@@ -1,6 +1,6 @@
-"""Lists this identity's rooms, and detects rooms that the server omits.
+"""Lists this identity's rooms, and detects rooms that the node omits.
 
-A server could hide a room, or lose it in a restore. Only the room's log can prove that this identity left; a former
+A node could hide a room, or lose it in a restore. Only the room's log can prove that this identity left; a former
 member may read the log up to that record.
 """
 
@@ -24,14 +24,15 @@ log = logging.getLogger("unibus.client")
 
 @contextmanager
 def report_invalid(room: str, on_invalid: InvalidRoomHandler | None) -> Iterator[None]:
-    """Pass a room's verification failure to `on_invalid`, if there is one. A rollback concerns the whole bus.
+    """Pass a room's verification failure to `on_invalid`, or raise the failure if there is no handler.
 
-    A room at a higher level is never an error for the others, so without `on_invalid` it is logged.
+    A rollback is always raised, because it concerns the whole bus. A room at an unsupported protocol level must not
+    make other rooms unusable, so without `on_invalid` its error is only logged.
     """
     try:
         yield
     except (UpgradeRequiredError, NodeOutdatedError) as error:
-        if error.extra.get("room") != room:  # it concerns the directory or the state file
+        if error.extra.get("room") != room:  # the error concerns the directory or the state file
             raise
         if on_invalid is None:
             log.warning("%s (%s)", error.message, error.code)
@@ -56,7 +57,7 @@ async def list_rooms(
         fetch_page: Fetches the room ids after a cursor.
         trust_store: Knows which rooms this identity was in.
         fetch: Fetches and verifies a room by id.
-        on_missing: Called for each known room that the server no longer has.
+        on_missing: Called for each known room that the node no longer has.
         on_invalid: Called instead of raising for each room whose log is invalid or at a higher level.
 
     Raises:

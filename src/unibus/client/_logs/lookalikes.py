@@ -8,8 +8,9 @@ from functools import cache
 def _prototypes() -> dict[int, str]:
     from confusable_homoglyphs.confusables import confusables_data  # loading takes 100 ms
 
-    # The library stores each mapping in both directions, with marks around right-to-left text. A prototype is the side
-    # with more entries. In a lone pair it is the sequence, and between two characters any fixed choice will do.
+    # The library stores each mapping in both directions, with marks around right-to-left text. The prototype is the
+    # side with more entries. If both sides have equally many, the longer text is the prototype, and between two single
+    # characters any fixed choice will do.
     def rank(text: str) -> tuple[int, int, str]:
         return len(confusables_data[text]), len(text.strip("\u200e")), text
 
@@ -29,6 +30,6 @@ def _is_visible(char: str) -> bool:
 
 
 def skeletons(name: str) -> set[str]:
-    """Return keys of which two names share at least one if they look alike or differ only in case or spacing."""
+    """Return a name's comparison keys. Names that look alike, ignoring case and spacing, share at least one key."""
     # A capital I is both an i and an l, so case is folded before and after the mapping.
     return {"".join(filter(_is_visible, _skeleton(text.casefold()))) for text in (name, _skeleton(_skeleton(name)))}

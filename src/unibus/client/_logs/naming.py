@@ -1,7 +1,7 @@
 """Resolves handles to users and names to rooms.
 
 A name refers only to a room that this identity has accepted, as the room's verified log shows. No local state is
-needed, but with a state file the rooms known under a name are checked too, so hiding one is noticed.
+needed, but the rooms that the state file lists under the name are fetched too, so a node cannot hide them unnoticed.
 """
 
 import logging
@@ -123,7 +123,7 @@ class RoomResolver:
 
 
 def choose_direct_room(rooms: Iterable[VerifiedRoom]) -> VerifiedRoom | None:
-    """Pick the direct room that neither of two users has left, or else their latest."""
+    """Return the direct room that neither of its two users has left, or else the most recently created room."""
     return max(rooms, key=lambda room: (len(room.roles) + len(room.invitations), room.created, room.id), default=None)
 
 

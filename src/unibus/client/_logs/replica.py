@@ -18,7 +18,7 @@ Trust rules:
 8. Only the user can accept a rollback (see `rollback`). Each log is then verified again from its first record, and its
    state object is replaced.
 9. A log ends for this version at a valid record that raises it to an unknown level (`UpgradeRequiredError`). That head
-   is saved too, so the server cannot get the client to continue by hiding the record later.
+   is saved too, so the node cannot get the client to continue by hiding the record later.
 10. A log's first sync may start from a `LogCache`, but only at or before the saved head, and only if the records from
     there lead to it. The result is then the same as without the cache.
 
@@ -116,7 +116,7 @@ class LogReplica:
         self.directory = Directory()
         self.rooms: dict[str, VerifiedRoom] = {}
         self.upgraded: dict[str, Directory | VerifiedRoom] = {}
-        """By log: its state at the record that raised its level too high. It says nothing about the present."""
+        """By log: the state at the record that raised the log to an unsupported level. Later records are unknown."""
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._frame_sync_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last_empty_sync: dict[tuple[str, URL], float] = {}
@@ -124,7 +124,7 @@ class LogReplica:
         self._synced_at: dict[str, float] = {}
         """Start time (`time.monotonic`) of each log's latest sync, if it succeeded."""
         self.max_age = 0.0
-        """Seconds by which a sync may precede the call that needs it. A command's calls can share their syncs."""
+        """Seconds for which calls may reuse a sync. The CLI raises this limit, so a command's calls share syncs."""
         self._suspect_logs: set[str] = set()
         self._generations: dict[str, int] = {}
         """The trust store's generation in which each log's state was verified."""
@@ -159,7 +159,10 @@ class LogReplica:
 
     @property
     def recent(self) -> float:
-        """The `since` of the sync with which a call begins. The daemon rejects a record that misses a removal."""
+        """The `since` argument that lets a call reuse a sync from the last `max_age` seconds.
+
+        Signing on a slightly outdated log is safe, because the daemon rejects a record that misses a removal.
+        """
         return time.monotonic() - self.max_age
 
     def synced_since(self, log: str, since: float) -> bool:
@@ -167,11 +170,11 @@ class LogReplica:
         return self._synced_at.get(log, -inf) > since and not self._is_superseded(log)
 
     def record_outage(self) -> None:
-        """Record that the connection was lost, so the server may have been restored."""
+        """Record that the connection was lost, so the node may have been restored."""
         self._outage_at = time.monotonic()
 
     async def wait_out_rollback(self, room: str) -> None:
-        """Wait until the user accepts a rollback or the server has the records again."""
+        """Wait until the user accepts a rollback or the node has the records again."""
         while True:
             await asyncio.sleep(ROLLBACK_POLL_INTERVAL)
             self._api.check_open()
@@ -197,7 +200,7 @@ class LogReplica:
         """Fetch and verify the directory's new records, unless `synced_since`.
 
         Raises:
-            VerificationError: The server violated a trust rule.
+            VerificationError: The node violated a trust rule.
         """
         since = min(since, time.monotonic())  # waiters share any sync that started after their call
         async with self._locks[DIRECTORY]:
@@ -227,7 +230,7 @@ class LogReplica:
 
         Raises:
             NotFoundError: This identity is not a member, nor an invitee if `as_invitee` is set.
-            VerificationError: The server violated a trust rule.
+            VerificationError: The node violated a trust rule.
         """
         check_room_id(room)
         async with self._locks[room_log(room)]:
@@ -305,7 +308,10 @@ class LogReplica:
         await self._save_checkpoint(log, state, settled_revocation, checkpoint)
 
     def _load_checkpoint(self, log: str) -> _Checkpoint:
-        """Call this before fetching: afterwards, another process may have stored a head newer than our response."""
+        """Read the log's checkpoint from the trust store.
+
+        Call this before fetching. Afterwards, another process may have stored a head that is newer than the response.
+        """
         store = self._trust_store
         store.reload()
         head = store.heads.get(log, EMPTY_HEAD)
@@ -330,10 +336,10 @@ class LogReplica:
         self._synced_at[log] = started_at
 
     async def sync_until(self, log: str, condition: Callable[[], bool], received_at: float | None = None) -> None:
-        """Sync `log` from one node after another until it has what a frame refers to.
+        """Sync `log` from one node after another, until the log has the records that a frame refers to.
 
-        The records may not exist, as the sender may be lying. So each node is tried only once, and one that lacks them
-        is not treated as faulty.
+        The records may not exist, as the sender may be lying. So each node is tried only once, and a node that lacks
+        the records is not treated as faulty.
 
         `condition` returns whether the records are present. Syncs that started after `received_at`, the frame's arrival
         (`time.monotonic`), are not repeated. None forces a sync.
@@ -377,7 +383,7 @@ class LogReplica:
         return 0 if state is None else state.head.sequence
 
     async def _sync_with_cache(self, log: str, state: State, checkpoint: _Checkpoint) -> State:
-        """Sync `state` and return it. In the place of an empty one, a cached state may be synced and returned."""
+        """Sync `state` and return it. If `state` is empty, a cached state may be synced and returned instead."""
         if self._cache is None or state.head != EMPTY_HEAD:
             await self._sync(log, state, checkpoint)
             return state
@@ -390,13 +396,15 @@ class LogReplica:
         except LogForkedError:
             if start in {EMPTY_HEAD, checkpoint.head}:
                 raise
-            # The cache may be from before a rollback. If the whole log shows that it is not, the server has lied.
+            # The cache may be from before a rollback, so fetch the whole log. If that log does contain the cached head,
+            # the node's first response was false.
             cached = state
             await self._sync(log, cached, checkpoint)
             if cached.head_at(start.sequence) == start:
                 raise
         if cached.head != start:
-            await asyncio.to_thread(self._cache.save, log, cached, self.directory)  # the log's lock keeps it unchanged
+            # The caller holds the log's lock, so the state cannot change while the thread saves it.
+            await asyncio.to_thread(self._cache.save, log, cached, self.directory)
         return cached
 
     async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint) -> None:
@@ -450,11 +458,13 @@ class LogReplica:
         records: Sequence[Record | UnibusError],
         checkpoint: _Checkpoint,
     ) -> None:
-        """Verify `records` up to the one that raises the level too high, save its head and raise.
+        """Verify `records` up to the upgrade to an unsupported level, save that head and raise `UpgradeRequiredError`.
 
-        A newer process may have saved a later head, which cannot be reached from here. So by rule 6, the state that
-        other tasks read stays as it is. A later head at a known level means a fork: otherwise anyone who was ever
-        entitled to raise the level could still do so, from that point of the log.
+        A newer version of unibus may have saved a later head, which this version cannot verify. So by rule 6, the
+        records are applied to a copy of the state that other tasks read.
+
+        A later saved head at a supported level means a fork. Without this check, anyone who was ever entitled to raise
+        the level could still do so, by branching from an old record.
         """
         state = deepcopy(state)
         for record in records:
@@ -530,7 +540,10 @@ class LogReplica:
         await self._trust_store.save()
 
     def _warn_about_unknown_devices(self, directory: Directory) -> None:
-        """Log each once per connection. Without a state file nothing can be confirmed, so log only new arrivals."""
+        """Warn about each unconfirmed device of this user, once per client.
+
+        Without a state file no confirmation is saved, so only devices that were added since the last sync are reported.
+        """
         store = self._trust_store
         after = 0 if store.path else store.heads.get(DIRECTORY, directory.head).sequence
         for device in find_unknown_devices(directory, self.device, store.known_devices):

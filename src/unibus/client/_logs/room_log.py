@@ -50,7 +50,7 @@ class RoomLog:
     async def get_current_key(self) -> bytes:
         """Return the key to encrypt with, unless an owner has seen a different log (see `ForkEvidence`).
 
-        An invalid key never triggers a rotation. Otherwise any member, or the server, could make the others rotate
+        An invalid key never triggers a rotation. Otherwise any member, or the node, could make the others rotate
         endlessly. Such a rotation also cannot link to the previous key, so later members would lose the history.
         """
         state = self.state
@@ -77,7 +77,7 @@ class RoomLog:
         await self._writer.append(build, room_log(self.id))
 
     async def add(self, user: Callable[[], str], role: RoomRole) -> None:
-        """Add a member and seal the room key to them."""
+        """Add or invite a user, and seal the room key to them."""
 
         async def build() -> SignedChange:
             key = await self.get_current_key()

@@ -1,7 +1,8 @@
 """Finds the devices and recovery codes that a thief may have added to this machine's user.
 
-The signature does not tell, because the thief may have a copy of this machine's identity file. So the state file lists
-what was done or confirmed here. If that file is lost, the user is asked again.
+A record's signature does not show who added a device, because the thief may have a copy of this machine's identity
+file. So the state file lists the devices that were added, revoked or confirmed on this machine. If that file is lost,
+the user is asked again.
 """
 
 from collections.abc import Collection
@@ -11,10 +12,10 @@ from unibus.model.directory.state import DeviceEntry, DirectoryState
 
 
 def find_unknown_devices(directory: DirectoryState, device: DeviceId, known: Collection[str]) -> list[DeviceEntry]:
-    """Return the devices and recovery keys of `device`'s user that are newer than it, unless `known` has their nkeys.
+    """Return the user's devices and recovery keys that are newer than `device` and whose nkeys are not in `known`.
 
-    Older ones are for the device that added this one to report. One that this device's key revoked still counts, or a
-    thief could use a spare and then hide it.
+    Older devices are reported by the device that added `device`. A device that was revoked with the key of `device` is
+    still returned. Otherwise a thief with that key could add a spare device, use the spare, and revoke it unnoticed.
     """
     own = directory.devices.get(device)
     if own is None or own.is_recovery:

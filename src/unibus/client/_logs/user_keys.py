@@ -1,7 +1,8 @@
 """Opens this device's user keys from the directory, and signs the records that share or replace them.
 
 A seed counts only if it yields the public key in the log. A thief with another of the user's devices can publish a key
-whose seed or link is garbage, so each new key links to enough known seeds to reach the others.
+whose seed or link is garbage. Each new key therefore links to as many earlier seeds as are needed to reach all known
+seeds.
 """
 
 from collections.abc import Collection, Mapping
@@ -48,7 +49,7 @@ class UserKeys:
         """Return the user's private key as of directory record `sequence`.
 
         Raises:
-            UserKeyUnreadableError: The device that published it did not share it with this one.
+            UserKeyUnreadableError: The device that published the key did not share it with this device.
         """
         key = directory.user_key(self._user(directory), sequence)
         if key.public not in self._keys:
@@ -100,7 +101,10 @@ class UserKeys:
         )
 
     def _open_all(self, directory: DirectoryState, oldest: int = 1) -> dict[int, list[int]]:
-        """Open the keys from generation `oldest` on, if possible. Return the generations that each one links to."""
+        """Decrypt and cache the user keys from generation `oldest` on, skipping those that this device cannot open.
+
+        The result maps each opened generation to the earlier generations to which it has valid links.
+        """
         keys = directory.user_keys[self._user(directory)]
         links: dict[int, list[int]] = {}
         for key in reversed(keys[oldest - 1 :]):
@@ -118,7 +122,7 @@ class UserKeys:
         return links
 
     def _accept(self, key: UserKey, seed: bytes) -> bool:
-        """Cache `seed` if it is that of `key`, and return whether it is."""
+        """Return whether `seed` yields the public key of `key`, and cache the seed if so."""
         if key.public not in self._seeds and (private := SealingKey.from_seed(seed)).public == key.public:
             self._seeds[key.public] = seed
             self._keys[key.public] = private
@@ -132,12 +136,14 @@ class UserKeys:
 
 
 def _choose_links(links: Mapping[int, Collection[int]]) -> list[int]:
-    """Choose generations from which `links` leads to all others, or if that takes too many, to the oldest.
+    """Choose the generations that a new user key links to, so that following `links` reaches every generation.
 
-    Only a thief's keys need more than one, and they came after the user's own.
+    One link is enough unless a thief has broken the chain. If `MAX_LINKED_SEEDS` links are too few, the oldest
+    generations are preferred, because the user's own keys came before the thief's.
     """
     newest = max(links, default=0)
-    reach: dict[int, int] = {}  # bit sets, in which a generation outweighs all later ones together
+    # For each generation, a bit set of the generations that it reaches. Older generations have higher bits.
+    reach: dict[int, int] = {}
     for generation in sorted(links):
         reach[generation] = reduce(or_, (reach[earlier] for earlier in links[generation]), 1 << (newest - generation))
     chosen: list[int] = []

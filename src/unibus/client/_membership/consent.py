@@ -61,7 +61,7 @@ async def open_direct_room(context: ClientContext, handle: str) -> str:
         for number in count():
             salt = b64u(number.to_bytes(16))
             candidate = room_id(context.bus_id, context.user, salt, name)
-            with suppress(NotFoundError):  # it does not exist, or this user has left it
+            with suppress(NotFoundError):  # the room does not exist, or this user has left it
                 await context.replica.sync_room(candidate, as_invitee=True)
             if (state := context.replica.rooms.get(candidate)) is None:
                 return context.writer.signer().create_room(context.directory, name, "shared", salt)[1]
@@ -74,7 +74,7 @@ async def open_direct_room(context: ClientContext, handle: str) -> str:
 
 
 async def _open_invitation(context: ClientContext, invitation: RoomInvitation | str) -> VerifiedRoom:
-    """Verify the log of an invitation's room. This identity may have accepted it already."""
+    """Verify the log of an invitation's room. This identity may have accepted the invitation already."""
     if isinstance(invitation, str):
         if ROOM_ID.fullmatch(invitation):
             return await context.replica.sync_room(invitation, since=context.replica.recent, as_invitee=True)

@@ -231,7 +231,10 @@ class Devices:
         return self._describe(item for item in self._find_suspects(names, _as_names(keep)) if item.revoked is None)
 
     def _find_suspects(self, names: Iterable[str], keep: Iterable[str]) -> Sequence[DeviceEntry]:
-        """Return the named devices and those that they added, even revoked ones: a thief may have used those too."""
+        """Return the named devices and the devices that they added, directly or indirectly.
+
+        Devices that are already revoked are included, because a thief may have used them too.
+        """
         directory = self._context.directory
         user = self._context.user
         named = _find_devices(directory, user, names)
@@ -241,7 +244,8 @@ class Devices:
             raise ConstraintError(Advice(failure, Remedy.USE_OTHER_DEVICE))
         if both := [device.name for device in named if device in kept]:
             raise InvalidInputError(f"cannot both revoke and keep {', '.join(both)}")
-        # If this device revoked it, the user has decided about the devices that it added.
+        # If this device revoked a named device earlier, the user has already decided about the devices that the named
+        # device added.
         suspect = {device.id for device in named if device.revoked_by != self._entry.id}
         for device in directory.devices_of(user):  # oldest first, so one pass follows whole chains
             if device.added_by in suspect and not (device in kept or device == self._entry or device.is_recovery):
@@ -287,7 +291,7 @@ class Devices:
 
         In each log, the review starts at the lost devices' first record that is dated later than ten minutes before
         `since`. From there, the review lists the lost devices' records, and everyone's changes to the members. Devices
-        that the lost devices added in that time count as lost too. If the server helps the thief, the dates cannot be
+        that the lost devices added in that time count as lost too. If the node helps the thief, the dates cannot be
         trusted.
 
         Args:
@@ -373,7 +377,7 @@ class Devices:
     ) -> Sequence[Device]:
         """Revoke another user's devices permanently. Requires the admin role.
 
-        The user returns with their recovery code or a kept device. Until then only the server keeps a thief out,
+        The user returns with their recovery code or a kept device. Until then only the node keeps a thief out,
         because only the user can replace their user key.
 
         Args:

@@ -34,7 +34,7 @@ EventKind = Literal[
     "invited", "uninvited", "added", "removed", "role_changed", "archived", "deleted", "device_added", "device_revoked"
 ]
 MAX_ANNOUNCED_ROOMS = 64
-"""New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
+"""The maximum number of announced rooms to fetch individually. Beyond that, all rooms are listed instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +140,7 @@ class EventStream:
         replica = self._context.replica
         if None in room_ids:
             await replica.sync_directory()
-            # After connecting, the follower fetches the logs of the rooms in use too. Once is enough.
+            # After connecting, the follower also fetches the logs of the rooms in use. `since` reuses those syncs.
             rooms = await self._context.resolver.fetch_all(on_invalid=self._on_invalid, since=self._requested_at)
             listed = {room.id for room in rooms}
             # Another process that shares the state file may have seen a removal first.
@@ -148,14 +148,14 @@ class EventStream:
         else:
             room_ids = await self._find_accepted(room_ids)
         for room_id in filter(None, room_ids):
-            # The listing has logged a missing room.
+            # A missing room is ignored here, because `fetch_all` logs it.
             with report_invalid(room_id, self._on_invalid), suppress(NotFoundError, RoomMissingError):
                 await replica.sync_room(room_id)
         if self._invitations is not None:
             self._update_invitations(self._invitations, await fetch_invitations(self._context.api, replica))
 
     async def _find_accepted(self, room_ids: Collection[str | None]) -> set[str]:
-        """Ask the server which announced rooms are accepted, so that an invitation's log is never fetched."""
+        """Ask the node which announced rooms are accepted, so that an invitation's log is never fetched."""
         accepted: set[str] = set()
         last = max(filter(None, room_ids))
         after: str | None = ""

@@ -3,8 +3,8 @@
 The thief chooses each record's date, within the five minutes that an honest node allows. So a date only decides where
 the review of a log begins, and everything after that is selected by position.
 
-Everyone's later changes to a room's members are listed too, or a go-between would hide the thief's accomplice. Commands
-name rooms by id, because the thief chooses names.
+Later changes to a room's members are listed whoever signed them. Otherwise the thief could add an intermediary, who
+then adds an accomplice unnoticed. Commands name rooms by id, because the thief chooses names.
 """
 
 from collections import Counter
@@ -88,7 +88,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Reviewer:
-    """Reviews logs for `device`. `suspects` were in other hands from `since` on, in Unix seconds."""
+    """Reviews logs for the user of `device`. A thief may have had the devices `suspects` since Unix time `since`."""
 
     directory: DirectoryState
     device: DeviceId
@@ -102,11 +102,11 @@ class Reviewer:
 
     @property
     def is_own(self) -> bool:
-        """Whether the suspects are the user's own. Of another user, only the access that they granted is reviewed."""
+        """Whether the suspects are the user's own devices. For another user, only grants of access are reviewed."""
         return any(self.directory.user_of(device) == self.user for device in self.suspects)
 
     def with_added_devices(self, records: Iterable[Record]) -> "Reviewer":
-        """Also suspect the devices and recovery keys that suspects added in these directory records, and theirs."""
+        """Return a reviewer that also suspects the devices and recovery keys that suspects added, even indirectly."""
         suspects = set(self.suspects)
         started = False
         for record in records:
@@ -117,13 +117,17 @@ class Reviewer:
         return replace(self, suspects=suspects)
 
     def select_directory(self, records: Iterable[Record]) -> list[Record]:
-        """Return the suspects' records and, once one of those has changed the users, every later change of users."""
+        """Return the suspects' directory records, starting at their first recent record.
+
+        Once a suspect has added or changed a user, all later changes to users are returned too, whoever signed them.
+        """
         users = {self.directory.user_of(device) for device in self.suspects}
         codes = {device.id for user in users for device in self.directory.devices_of(user) if device.is_recovery}
         selected: list[Record] = []
         users_changed = False
         for record in records:
-            # The token of an invite that the recovery code signed may have been on the device.
+            # A join is also suspect if the recovery code signed its invite, because the invite's token may have been on
+            # the stolen device.
             signer = self._signer(record)
             is_suspect = signer in self.suspects or (record.type == "user.join" and signer in codes)
             if record.type in {"device.add", "device.request"} and record.new_device.device == signer:
@@ -137,8 +141,8 @@ class Reviewer:
     def select_room(self, records: Iterable[Record], *, is_namesake: bool = False) -> list[Record]:
         """Return the suspects' records from their first recent one on, and everyone's later changes to the members.
 
-        `is_namesake` means that the user has left a room of this name. An admin needs no consent to add them to its
-        replacement, so that record starts the review too.
+        `is_namesake` means that the user has left another room of the same name. An admin can add the user to such a
+        replacement without consent, so a recent record about the user starts the review too.
         """
         selected: list[Record] = []
         for record in records:
@@ -154,7 +158,7 @@ class Reviewer:
         return self._summarize(selected, lambda record, change: replace(change, undo=self._undo_on_bus(record)))
 
     def describe_room(self, room: RoomState, records: Sequence[Record], selected: Sequence[Record]) -> list[Change]:
-        """Summarize the selected ones of a room's `records`, newest first."""
+        """Summarize the `selected` records, newest first. `records` is the room's whole log."""
         name = display_name(room.name, self.directory.handle_of(self.user))
 
         def add_undo(record: Record, change: Change) -> Change:
@@ -186,7 +190,7 @@ class Reviewer:
         return getattr(record.body, "user", record.type)
 
     def _summarize(self, selected: Sequence[Record], add_undo: Callable[[Record, Change], Change]) -> list[Change]:
-        """Merge repeated records, so that they cannot bury the others."""
+        """Describe the records, merging repeats so that a thief cannot bury a change among many others."""
         selected = [part for record in selected for part in self._split(record)]
         if not self.is_own:
             grants = (record for record in selected if record.type in _GRANTS and self._subject(record) != self.user)
@@ -203,7 +207,7 @@ class Reviewer:
         return changes if self.is_own else [change for change in changes if change.undo]
 
     def _split(self, record: Record) -> list[Record]:
-        """Naming a successor is a role change, which needs a line and a command of its own."""
+        """Split a departure that names a successor in two, so that the promotion gets its own line and undo command."""
         if isinstance(record.body, bodies.RoomLeave) and (user := record.body.successor) and user != self.user:
             return [record, record._replace(type="room.role", body=bodies.RoomSetRole(user=user, role="owner"))]
         return [record]
@@ -212,9 +216,10 @@ class Reviewer:
         return self._signer(record), record.type, self._subject(record), getattr(record.body, "role", None)
 
     def _find_records_to_undo(self, selected: Sequence[Record]) -> list[Record]:
-        """Return the records to undo: per subject, the first, and after another's also a suspect's first promotion.
+        """Return the records that get undo commands: normally the first record about each subject.
 
-        Undoing a suspect's later removal or demotion would restore what a go-between had granted.
+        If no suspect signed that record, a suspect's first promotion of the subject is returned too. A suspect's later
+        removal or demotion is not, because undoing it would restore the access that an intermediary had granted.
         """
         to_undo: dict[str, dict[bool, Record]] = {}
         for record in selected:
@@ -241,7 +246,10 @@ class Reviewer:
         return _TEXTS[record.type].format_map(fields)
 
     def _undo_on_bus(self, record: Record) -> tuple[str, ...]:
-        """An unused invite needs no command: it was withdrawn with the device that signed it."""
+        """Return the command that undoes a directory record, if there is one.
+
+        An unused invite needs no command, because revoking the device that signed the invite has withdrawn it.
+        """
         if isinstance(record.body, bodies.DeviceAdd):
             device = self.directory.devices[record.new_device.device]
             is_revocable = not (device.revoked or device.is_recovery or device.id == self.device)
@@ -255,7 +263,7 @@ class Reviewer:
         return (f"unibus user role {user.handle} {role}",) if role != user.role else ()
 
     def _undo_in_room(self, room: RoomState, records: Sequence[Record], record: Record) -> tuple[str, ...]:
-        """Return the command that restores the subject's state before `record`. The thief may have named the room."""
+        """Return the command that restores the subject's state from before `record`, if there is one."""
         if isinstance(record.body, bodies.RoomRetention):
             earlier = (item.body for item in reversed(records[: record.sequence - 1]))
             limits = next((body for body in earlier if isinstance(body, bodies.RoomRetention)), UNLIMITED_RETENTION)
@@ -273,7 +281,10 @@ class Reviewer:
         return (f"unibus room role {target} {before}" if now else f"unibus room add {target} --role {before}",)
 
     def _leave_commands(self, room: RoomState, record: Record) -> tuple[str, ...]:
-        """The last owner must archive first. Owners who came after `record` do not count: their lines remove them."""
+        """Return the commands with which the user leaves a room. The last owner must archive the room first.
+
+        Owners who were appointed after `record` do not count, because other commands of the review remove them.
+        """
         owners = {user for user, role in room.members(self.directory).items() if role == "owner"}
         is_last = self.user in owners and all(room.role_at(user, record.sequence - 1) != "owner" for user in owners)
         leave = f"unibus room leave {room.id}"
@@ -289,7 +300,10 @@ def _retention_options(limits: bodies.RoomRetention) -> list[str]:
 
 
 def _with_unit(value: int, units: Mapping[str, int], digits: int) -> str:
-    """Use the largest exact unit. If the option cannot take that many digits, round up to the largest of all."""
+    """Format `value` in the largest unit that divides it exactly.
+
+    If the number would have more than `digits` digits, round up to the largest of all units instead.
+    """
     exact = (unit for unit, size in units.items() if value % size == 0 and value < size * 10**digits)
     unit = next(exact, next(iter(units)))
     return f"{ceil(value / units[unit])}{unit}"

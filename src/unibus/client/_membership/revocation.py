@@ -1,7 +1,7 @@
 """Rotates room keys after a user or devices were revoked, and fetches what is left to review.
 
-Until a room's log refers to the revocation, a revoked device and the server can still extend it, for example by adding
-a member who then gets the next key. A rotation is such a reference.
+Until a room's log names a directory head that includes the revocation, a revoked device can still extend the log with
+the node's help, for example by adding a member who then gets the next key. A rotation's record names such a head.
 """
 
 from collections.abc import Collection
@@ -109,7 +109,7 @@ async def review(
 ) -> None:
     """Add what one user's `devices` did since a Unix time to `result`. One failure does not stop the rest.
 
-    Call this after `rotate_room_keys`, to include whatever the server slipped in before the rotation.
+    Call this after `rotate_room_keys`, to include whatever the node slipped in before the rotation.
     """
     reviewer = Reviewer(context.directory, context.identity.device, {device.id for device in devices}, since)
     users = {device.user for device in devices}
@@ -120,7 +120,8 @@ async def review(
 
     async def fetch(room_id: str) -> VerifiedRoom:
         with suppress(NotFoundError):  # a former member still gets the log up to their departure
-            await context.replica.sync_room(room_id, since=context.replica.recent)  # a rotation was read back
+            # A recent sync is enough, because a rotation syncs the log to read its record back.
+            await context.replica.sync_room(room_id, since=context.replica.recent)
         if room_id not in context.replica.rooms:
             raise NotFoundError(f"the server did not return room {room_id}")
         return context.replica.rooms[room_id]
@@ -143,7 +144,7 @@ async def review(
         rooms = await list_rooms(fetch_page, context.trust_store, fetch, report, lambda _, error: report(error))
         left = {room.name for room in rooms if context.user not in room.roles}
         await for_each(review_room, rooms, MAX_CONCURRENT_FETCHES)
-        # A thief can create many rooms, so those come last.
+        # A thief could bury changes among many new rooms, so the rooms that suspects created are listed last.
         logs = (changes for room in rooms if (changes := by_room.get(room.id)))
         for changes in sorted(logs, key=lambda changes: changes[-1].type == "room.create"):
             result.changes.extend(changes)

@@ -12,13 +12,14 @@ _MESSAGE_OVERHEAD = 1024  # estimated bytes in addition to the payload and the h
 
 
 class Backlog:
-    """Holds every unclaimed job up to the position `through`. Later ones must be read again once there is space."""
+    """Holds every unclaimed job up to the position `through`. Later jobs must be read again once there is space."""
 
     def __init__(self, through: tuple[int, int]) -> None:
         self.through = through
         self._jobs: deque[tuple[JobRef, Message, int]] = deque()
         self._bytes = 0
-        self._passed: set[str] = set()  # a job is a candidate many times, and is checked again before it runs
+        # The ids of the jobs that passed `screen`. Caching is safe, because each job is checked again before it runs.
+        self._passed: set[str] = set()
 
     def __iter__(self) -> Iterator[JobRef]:
         return (ref for ref, _, _ in self._jobs)
@@ -43,9 +44,10 @@ class Backlog:
     def screen(
         self, count: int, limit: int, check: Callable[[Message], str | None]
     ) -> tuple[tuple[JobRef, ...], list[tuple[Message, str]]]:
-        """Return the next jobs, with up to `limit` that pass `check`, and those that do not with its reasons.
+        """Return the next jobs to claim, and the jobs among them that `check` refuses, each with its reason.
 
-        Refusals after the first `count` passing jobs are left for later, because they would probably not apply yet.
+        At most `limit` of the jobs pass `check`. After `count` passing jobs, the list ends before the next refused job,
+        because the worker's claim would probably not reach that job.
         """
         claim = list[JobRef]()
         refused = list[tuple[Message, str]]()

@@ -19,7 +19,7 @@ MAX_ERROR_BYTES = 200
 _Id = Annotated[str, Field(pattern=MESSAGE_ID)]
 _Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
 _Seconds = Annotated[float, Field(ge=0, le=MAX_WAIT)]
-# These end up in other workers' checkpoints, which must fit in a frame.
+# Worker and sender ids are short, because other workers copy them into checkpoints, which must fit in a frame.
 _Worker = Annotated[str, Field(pattern=r"^[A-Za-z0-9._:-]{1,40}$")]
 _Sender = Annotated[str, Field(pattern=r"^[A-Za-z0-9]{0,56}$")]
 Place = tuple[_Number, Annotated[int, Field(ge=-1, le=MAX_NUMBER)]]
@@ -28,13 +28,13 @@ JobRef = tuple[_Id, Place]
 
 
 class _Tolerant(StrictModel):
-    """Later versions may add members, as long as they do not change the queue's state."""
+    """An event that ignores unknown fields. Later versions may add fields that do not change the queue's state."""
 
     model_config = ConfigDict(extra="ignore")
 
 
 class Failure(_Tolerant):
-    """A failed attempt. `delay` is the seconds until the next one, or None if it was the last."""
+    """A failed attempt. `delay` is the seconds until the next attempt, or None if no attempt is left."""
 
     id: _Id
     sender: _Sender
@@ -46,9 +46,9 @@ class Failure(_Tolerant):
 class Update(_Tolerant):
     """A worker's results, renewals and claims, which apply in the order of the fields.
 
-    The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. It names more than it wants,
-    so workers that claim at the same moment all get work. Jobs of `claim` that are also in `reject` or `skip` are not
-    counted: they fail or are dropped instead. `leave` gives back every job that it holds.
+    The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. A worker names more jobs than
+    it wants, so workers that claim at the same moment all get work. Jobs of `claim` that are also in `reject` or `skip`
+    are not counted: they fail or are dropped instead. `leave` gives back every job that the worker holds.
     """
 
     type: Literal["update"] = "update"
@@ -66,7 +66,10 @@ class Update(_Tolerant):
 
 
 class Retry(_Tolerant):
-    """Makes failed jobs wait again. The state no longer holds those in `evicted`, so only workers may name any."""
+    """Gives failed jobs a new set of attempts.
+
+    `evicted` counts only if a worker sent the event, because the state can no longer confirm that those jobs failed.
+    """
 
     type: Literal["retry"] = "retry"
     jobs: tuple[_Id, ...] = ()
@@ -74,7 +77,7 @@ class Retry(_Tolerant):
 
 
 class Cancel(_Tolerant):
-    """Asks the worker of a deleted job to interrupt it. It does not change the state."""
+    """Asks the worker that runs a deleted job to interrupt the job. This event does not change the queue's state."""
 
     type: Literal["cancel"] = "cancel"
     job: _Id
@@ -83,7 +86,8 @@ class Cancel(_Tolerant):
 class Purge(_Tolerant):
     """Drops the waiting and the failed jobs up to these places.
 
-    An owner's counts once a worker has repeated it. That worker lists in `keep` the jobs that were retried meanwhile.
+    A room owner's purge takes effect once a worker has repeated the event. That worker lists in `keep` the jobs that
+    were retried meanwhile.
     """
 
     type: Literal["purge"] = "purge"
@@ -105,7 +109,7 @@ class ClaimedJob:
         wait: The length of the lease or of the retry delay.
         sender: The message's sender, once an attempt has failed.
         error: Why the last attempt failed.
-        confirmed: Whether it is active after a retry by a worker's user that followed the state's `erased` frame.
+        confirmed: Whether a worker's user retried the job after the frame `QueueState.erased`, so the job may run.
     """
 
     id: _Id

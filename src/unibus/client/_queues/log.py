@@ -92,7 +92,7 @@ class QueueLog:
                     yield batch
 
     async def follow(self, state: QueueState) -> AsyncGenerator[Iterable[Message], None]:
-        """Yield the messages of each frame after `state`. Raise `BusRestoredError` if the server loses any."""
+        """Yield the messages of each frame after `state`. Raise `BusRestoredError` if the node loses any."""
         started = False
 
         def on_rejected(rejection: RejectedFrame) -> None:
@@ -133,7 +133,7 @@ class QueueLog:
         return None
 
     def apply(self, state: QueueState, message: Message) -> QueueEvent | None:
-        """Advance `state` past a message, and return `event_in` of it."""
+        """Advance `state` past a message, and return the message's event, as `event_in` does."""
         unread = state.through[0] + (state.through[1] >= 0)
         if erased := self.find_erased(range(unread, message.position.sequence)):
             state.record_erased(erased)
@@ -149,21 +149,25 @@ class QueueLog:
         if isinstance(event, Snapshot) and self._verify_checkpoint(message, event) is not None:
             state.frames_since_checkpoint = 0
         elif isinstance(event, Update):
-            if all(place < state.through for _, place in event.done + event.claim):  # or it would skip future jobs
+            # An update that names a future position would move the cursor past jobs that have not been sent yet.
+            if all(place < state.through for _, place in event.done + event.claim):
                 state.apply(event, time.monotonic(), revoked=revoked)
         elif isinstance(event, Retry) and not revoked:
             state.retry(event.jobs, time.monotonic(), only_from=self.restriction_of(message.sender_id))
             if message.handle in self.workers:  # anyone else could name a finished job
                 state.retry_evicted(event.evicted, time.monotonic())
-                state.confirm([*event.jobs, *dict(event.evicted)])  # an owner could delete events, and then retry
+                # Only a worker's retry confirms a job. An owner could delete a finished job's events, and then retry
+                # it.
+                state.confirm([*event.jobs, *dict(event.evicted)])
         elif isinstance(event, Purge) and max(event.waiting, event.failed) < state.through:
             self._apply_purge(state, message, event)
         return event
 
     def find_erased(self, frames: range) -> tuple[int, str] | None:
-        """Return the last of these frames that a worker's user sent and someone else deleted, and that one's handle.
+        """Find the last of `frames` that a worker's user sent and someone else deleted.
 
-        Nothing shows whether it held events or ordinary messages. A revoked device counts as someone else.
+        The result is the frame's number and the deleter's handle. Nothing shows whether the frame held events or
+        ordinary messages. A revoked device counts as someone else.
         """
         directory = self.context.directory
         deletions = self.session.log.state.deletions
@@ -180,7 +184,10 @@ class QueueLog:
         return max(erased, default=None)
 
     def _track_device(self, state: QueueState, message: Message) -> bool:
-        """Return whether an event's device is revoked. Only a worker's can void `state`, or any member could."""
+        """Return whether an event's device is revoked, and add a worker's active device to `state.devices`.
+
+        Other members' devices are not tracked, or any member could invalidate `state` by revoking a device.
+        """
         revoked = self._is_revoked(message.device_id)
         if message.handle in self.workers:
             if revoked:
@@ -242,13 +249,13 @@ class QueueLog:
             observers.discard(on_records)
 
     def restriction_of(self, user: str) -> str | None:
-        """Return None if `user` may manage any job, as workers and owners may, or else whose jobs."""
+        """Return None if `user` may manage all jobs, as workers and owners may, or `user` if only their own jobs."""
         directory = self.context.directory
         is_owner = self.session.log.state.role(user, directory) == "owner"
         return None if is_owner or directory.handle_of(user) in self.workers else user
 
     async def open(self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool = False) -> QueueState:
-        """Return the current state, creating the queue if necessary. Workers that do so at once still agree."""
+        """Return the current state, creating the queue if necessary. Workers that create it concurrently agree."""
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
         start = START if since == Bookmark(START) else await self.locate(since)
         if (snapshot := await self._find_checkpoint()) is None:
@@ -296,7 +303,7 @@ class QueueLog:
         return count and (count, self.context.connections.acquire_nowait(None))
 
     async def report_expired(self, state: QueueState, after: tuple[int, int]) -> None:
-        """Warn if retention has reached the jobs that wait after a place. It leaves no trace of how many there were."""
+        """Warn if retention may have removed jobs that waited after the position `after`. Their number is unknown."""
         room = self.session.log.state
         age = time.time() - room.created
         may_have_expired = any(limit.bytes or (limit.seconds and age > limit.seconds) for limit in room.retentions)
@@ -307,7 +314,7 @@ class QueueLog:
         if oldest is None or oldest.position <= after:
             return
         is_certain = after < state.last_job < oldest.position
-        if is_certain or not START < after <= state.start:  # a start need not be the place of a message
+        if is_certain or not START < after <= state.start:  # the queue's start may lie between messages
             self._reported_expiry = after
             log.warning(
                 "the retention of %s %s removed jobs of queue %s before they ran: nothing is left from before %s",
@@ -352,7 +359,10 @@ class QueueLog:
         return state
 
     async def _find_checkpoint(self) -> Snapshot | None:
-        """Search backwards in growing steps. If retention or a revocation has left only claims, start from nothing."""
+        """Return the latest valid checkpoint, searching backwards in growing steps, or None if the queue is new.
+
+        If retention or a revocation has left claims but no checkpoint, return an empty checkpoint to replay them from.
+        """
         end = None
         count = CHECKPOINT_FRAMES
         fallback = None
@@ -365,7 +375,8 @@ class QueueLog:
                     for message in messages:
                         if isinstance(event := self.event_in(message), Snapshot):
                             latest = self._verify_checkpoint(message, event) or latest
-                        elif isinstance(event, Update) and (event.claim or event.done):  # it shows where jobs begin
+                        # Replaying such an update moves the cursor, which shows where the waiting jobs begin.
+                        elif isinstance(event, Update) and (event.claim or event.done):
                             fallback = Snapshot()
             if latest is not None:
                 return latest

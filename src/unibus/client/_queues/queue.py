@@ -78,12 +78,12 @@ class Queue:
         self._handle = context.directory.handle_of(context.user)
         handles = {workers} if isinstance(workers, str) else set(workers or [self._handle])
         for handle in handles:
-            if not context.directory.owner_of(handle):  # anyone who joins later could take it
+            if not context.directory.owner_of(handle):  # anyone who joins later could take the handle
                 raise InvalidInputError(f"the worker {handle!r} is not a user: correct it, or invite them first")
         self.name: str = check_queue_name(name)
         self._context = context
         self._room = room
-        self._sender = sender  # it addresses each message to this queue, and adds no bot mark of its own
+        self._sender = sender  # addresses each message to this queue, and adds no bot mark of its own
         self._replies = replies
         self._screen: Callable[[Message], str | None] = lambda _: None
         self._room_log = session.log
@@ -346,7 +346,10 @@ class Queue:
 
 
 def screen_jobs(queue: Queue, screen: Callable[[Message], str | None]) -> None:
-    """Have `queue.work` refuse more jobs in batches. `screen` is like the `check` of a `Worker`."""
+    """Give `queue.work` an extra filter, which refuses jobs in batches while they are being claimed.
+
+    `screen` returns None to run a job, a reason to fail the job, or "" to drop the job silently.
+    """
     queue._screen = screen  # noqa: SLF001 - a method would be public API
 
 

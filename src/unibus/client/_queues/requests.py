@@ -19,7 +19,7 @@ MAX_CLAIMS = 4096  # far more than the requests that a busy worker keeps
 
 
 async def claim_requests(queue: QueueLog, requests: AsyncGenerator[Request, None]) -> AsyncGenerator[Request, None]:
-    """Yield the `requests` that this worker wins. It claims one only when it is asked for the next."""
+    """Yield the `requests` that this worker wins. A request is claimed only when the caller is ready to receive it."""
     claims = _RequestClaims(queue)
     follower = asyncio.create_task(claims.follow(), name=f"request claims {queue.name}")
     try:

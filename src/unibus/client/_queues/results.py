@@ -49,7 +49,10 @@ class ResultReader:
         queue.session.result_readers[task] = self
 
     def serves(self, queue: QueueLog) -> bool:
-        """Return whether a new job of `queue` can use this reader. After a revocation, its state may be forged."""
+        """Return whether a new job of `queue` can use this reader.
+
+        A reader that trusted a device which is now revoked is not reused, because the reader's state may be forged.
+        """
         is_same = (queue.name, queue.workers) == (self._queue.name, self._queue.workers)
         is_outdated = queue.any_revoked(self._state.devices) or (self._queue.strangers and not self._has_worker)
         return is_same and self._failure is None and not is_outdated
@@ -57,10 +60,10 @@ class ResultReader:
     async def submit(
         self, send: Callable[[], Awaitable[Receipt]], timeout: float | None, *, has_key: bool
     ) -> Message | None:
-        """Implement `Queue.submit`. Only with an idempotency key can `send` return an earlier job."""
+        """Send a job and wait for its result. With an idempotency key (`has_key`), `send` may return an earlier job."""
         self._calls += 1
         try:
-            await self._loaded.wait()  # the state must precede the job
+            await self._loaded.wait()  # load the state first, so that the reader sees every event about the job
             self._check_running()
             sent = asyncio.Event()
             self._sending[sent] = None
@@ -128,7 +131,7 @@ class ResultReader:
         return self._queue.session.log.state.deletions.hides(self._queue.context.user, job_id)
 
     async def _watch_deletions(self) -> None:
-        """No message need follow a deletion."""
+        """End the wait for deleted jobs. A deletion is a record in the room's log, so `_follow` would not notice it."""
         while True:
             await self._queue.wait_until(lambda: any(map(self._is_deleted, self._waiters)))
             for job_id in list(filter(self._is_deleted, self._waiters)):
@@ -155,7 +158,10 @@ class ResultReader:
                     self._apply(message, queue.apply(state, message))
 
     async def _wait_for_receipt(self, job_id: str) -> None:
-        """A job, and even its result, can arrive before the acknowledgement that tells its sender the id."""
+        """Wait until `job_id` has a waiter, or the sends in flight have ended.
+
+        A job, and even its result, can arrive before the acknowledgement that tells `submit` the job's id.
+        """
         if job_id in self._waiters:
             return
         for sent in list(self._sending):
@@ -181,7 +187,7 @@ class ResultReader:
                 self._finish(job_id, f"failed: {failed.error}")
             elif job_id not in state.active:
                 self._finish(job_id, "was purged, skipped, or removed by retention")
-        state.evicted.clear()  # it would grow for as long as the reader is busy
+        state.evicted.clear()  # otherwise `evicted` would grow for as long as the reader is in use
 
     def _finish(self, job_id: str, error: str | None) -> None:
         if (waiter := self._waiters.pop(job_id, None)) is not None:

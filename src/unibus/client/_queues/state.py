@@ -34,10 +34,10 @@ class QueueState:
         active: The jobs that are running or waiting for another attempt, by id.
         failed: The jobs that have no attempt left, oldest first.
         has_evicted: Whether any job has ever been evicted from `failed`.
-        devices: The nkeys of the devices whose events the state trusts. It is void once one of them is revoked.
-        erased: The last frame of a worker's user that was deleted before it was applied, and the handle that did so.
-        evicted: With `keep_evicted`, those evicted since the snapshot. They never affect the rest of the state.
-        requested_purges: Those of owners that no worker has repeated yet. They do not affect the state either.
+        devices: The nkeys of the devices whose events the state trusts. Revoking any of them invalidates the state.
+        erased: The last frame of a worker's user that was deleted before it was applied, and the deleter's handle.
+        evicted: With `keep_evicted`, the jobs evicted since the snapshot. They never affect the rest of the state.
+        requested_purges: The room owners' purges that no worker has repeated yet, and which have no effect until then.
     """
 
     def __init__(self, snapshot: Snapshot, now: float, *, keep_evicted: bool = False) -> None:
@@ -98,8 +98,9 @@ class QueueState:
     def record_round_trip(self, sent_at: float, now: float) -> None:
         """Note that the caller has read an event that it began to send at `sent_at`, so the bus works.
 
-        A missing renewal may be the bus's fault, so a lease stops at its half until then. A slow round trip means an
-        outage, after which the holder gets as long again to reconnect.
+        A missing renewal may be the bus's fault, so a lease's timer pauses halfway until this call. A slow round trip
+        means an outage, so the lease is extended by the round trip's duration, up to a limit, to let its holder
+        reconnect.
         """
         for key in [key for key in self._awaiting_round_trip if self._due_at[key] <= now]:
             half = self.active[key].wait / 2
@@ -109,7 +110,7 @@ class QueueState:
     def choose_candidates(
         self, worker: str, count: int, waiting: Iterable[JobRef], now: float
     ) -> tuple[tuple[tuple[str, int], ...], tuple[JobRef, ...]]:
-        """Return `Update.reclaim` and `Update.claim` for `count` jobs. `waiting` are those after `waiting_after`."""
+        """Return `Update.reclaim` and `Update.claim` for `count` jobs. `waiting` lists the unclaimed jobs in order."""
         others = [job for job in self.active.values() if job.worker != worker]
         # Before this claim is stored, every other worker may finish its jobs and take as many again.
         limit = count + _SPARE_CANDIDATES + 2 * sum(1 for job in others if job.worker) if count else 0
@@ -123,8 +124,8 @@ class QueueState:
     def apply(self, update: Update, now: float, *, revoked: bool = False) -> None:
         """Apply an update from a listed worker.
 
-        If its device is `revoked`, it imposes no wait and uses no attempt. It still grants the same jobs, because
-        other workers' later claims build on that.
+        An update from a `revoked` device starts no lease or retry delay, and its claims use no attempts. The update
+        still grants the same jobs, because other workers' later claims depend on those grants.
         """
         lease = 0.0 if revoked else update.lease
         for job_id, place in update.done:  # also after a lost lease: the work has been done
@@ -163,7 +164,7 @@ class QueueState:
                 self._exempt_from_purges(job_id)
 
     def record_erased(self, erased: tuple[int, str]) -> None:
-        """Note a missing frame. It may have finished any earlier job, even one that was retried."""
+        """Record a deleted frame, whose events may have finished any earlier job, even a job that was retried."""
         self.erased = erased
         for job in self.active.values():
             job.confirmed = False
@@ -237,7 +238,7 @@ class QueueState:
         if failure.delay is None:
             self._remove(job.id)
             self.failed[job.id] = job
-            job.confirmed = False  # a checkpoint has no space for more
+            job.confirmed = False  # checkpoints omit default values, and have no space for this flag on failed jobs
             if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
                 [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
                 oldest = self.failed.pop(next(item.id for item in self.failed.values() if item.sender == sender))
@@ -254,7 +255,8 @@ class QueueState:
 def may_retry(job: ClaimedJob, only_from: str | None) -> bool:
     """Return whether a failed job may be retried by the user `only_from`, or if that is None by a worker or an owner.
 
-    Retries come before waiting jobs, one claim each, so a sender could block the queue with those that were rejected.
+    A sender cannot retry a job that was rejected without an attempt. Retries run before waiting jobs and need one claim
+    each, so retrying many rejected jobs would block the queue.
     """
     return only_from is None or (only_from == job.sender and job.attempts > 0)
 

@@ -50,7 +50,7 @@ def new_worker_id() -> str:
 
 
 class Worker:
-    """One worker. `reopen` loads the state again, after a restore or a revocation has made it void.
+    """One worker. `reopen` loads the queue's state again, after a restore or a revocation has invalidated the state.
 
     `check` returns None if a job is to be run, or else why it fails, or "" if it is to be dropped silently.
     """
@@ -89,7 +89,7 @@ class Worker:
         self._leaving = False
         self._saved_through = 0  # the last frame in this worker's last checkpoint
         self._retention_mark = queue.retention_mark
-        # Workers differ in this, so that they do not all write a checkpoint at once.
+        # The interval is random, so that workers do not all write a checkpoint at once.
         self._checkpoint_frames = CHECKPOINT_FRAMES * random.uniform(1, 1.5)  # noqa: S311 - jitter
 
     async def run(self) -> None:
@@ -100,7 +100,7 @@ class Worker:
         finally:
             self._leaving = True
             await cancel_tasks(*self._running.values())
-            with suppress(UnibusError, TimeoutError):  # then the leases expire
+            with suppress(UnibusError, TimeoutError):  # if the update is not stored, the leases expire instead
                 async with asyncio.timeout(LEAVE_TIMEOUT):
                     await self._queue.send(self._build_update(leave=True))
 
@@ -124,7 +124,8 @@ class Worker:
             async for messages in frames:
                 mark = self._queue.retention_mark
                 if mark != self._retention_mark:
-                    # Retention removes a job before its events, but not from memory.
+                    # Retention may have removed a job and the events that finished it, while the job is still in the
+                    # backlog. Read the backlog again, so that such a job does not run twice.
                     self._retention_mark = mark
                     self._backlog = Backlog(state.waiting_after)
                 backlog = self._backlog
@@ -139,7 +140,8 @@ class Worker:
         job = self._messages.get(key)
         if job is not None and job.deleted and self._queue.restriction_of(request.sender_id) in {None, job.sender_id}:
             log.warning("%s has cancelled job %s", request.handle, job.position)
-            self._granted[key] = self._messages.pop(key)  # once it has ended, it starts again and is skipped
+            # When the cancelled task ends, `_reconcile` starts the job again, and `_run_job` skips it as deleted.
+            self._granted[key] = self._messages.pop(key)
             self._running[key].cancel()
 
     async def _refill(self) -> None:
@@ -196,7 +198,7 @@ class Worker:
     async def _run_job(self, job: ClaimedJob, message: Message | None) -> None:
         label = f"job {Position(*job.place)} in {self._queue.session.log.name}"
         if message is None:
-            async with self._fetching:  # the server limits a user's deliveries
+            async with self._fetching:  # the node limits a user's deliveries
                 message = (await retry_outages(partial(self._queue.fetch_frame, job.place[0]))).get(job.id)
         if message is None:
             failure = _refuse(job, label, job.sender, "it was deleted, or removed by retention, before it ran")
@@ -225,7 +227,7 @@ class Worker:
         limit = self._limits.attempts
         if attempts > limit:
             return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
-        if (reason := self._check(message)) is not None:  # it may have changed since the claim
+        if (reason := self._check(message)) is not None:  # the result may have changed since the claim
             return _refuse(job, label, message.sender_id, reason) if reason else None
         is_last_attempt.set(attempts >= limit)
         try:
@@ -306,8 +308,9 @@ class Worker:
     def _needs_checkpoint(self) -> bool:
         state = self._state
         if self._queue.find_erased(range(self._saved_through + 1, state.through[0] + 1)):
-            return True  # the next worker to start could not tell what that frame held
-        return state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed)  # large ones less often
+            return True  # without a checkpoint, a new worker could not tell what the deleted frame held
+        # Failed jobs make a checkpoint larger, so checkpoints are then written less often.
+        return state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed)
 
     def _next_event(self, now: float) -> QueueEvent | None:
         state = self._state

@@ -54,7 +54,7 @@ class Check(NamedTuple):
 async def diagnose(
     node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], IdentityKeys], state: Path, bus: str | None
 ) -> list[Check]:
-    """Return the outcome of every check. Those that depend on a failed one are skipped. `bus` is the expected id."""
+    """Return the outcome of every check, skipping checks that depend on a failed check. `bus` is the expected id."""
     results = {check.name: check async for check in _run_checks(node, tls, load_identity, state, bus)}
     return [results.get(name, Check(name, "skip", "depends on a check that failed")) for name in CHECKS]
 
@@ -175,7 +175,7 @@ def _check_recovery(directory: Directory, user: str) -> Check:
 def _check_unknown_devices(directory: Directory, device: DeviceId, state: Path) -> Iterator[Check]:
     """Yield the warnings that replace the results of `identity` and `recovery`."""
     known: set[str] = set()
-    with contextlib.suppress(UnibusError):  # the check of the state file reports it
+    with contextlib.suppress(UnibusError):  # `_check_state` reports an unusable state file
         known = TrustStore(state).known_devices
     unknown = find_unknown_devices(directory, device, known)
     for name, is_recovery in (("identity", False), ("recovery", True)):

@@ -277,7 +277,7 @@ def _profile_to_recover(name: str | None, settings: ProfileSettings) -> Profile:
     inherited: dict[str, Any] = {"url": base.url, "ca": base.ca, "client_cert": base.client_cert}
     if not name:
         inherited |= {"identity": base.identity, "state": base.state}
-        # With another identity or state file, it must not replace the current profile.
+        # A recovery with another identity or state file must not overwrite the current profile.
         if (own := saved.get(base.name)) and (own.identity, own.state) == (base.identity, base.state):
             name = base.name
     return draft_profile(name, **inherited | {key: value for key, value in settings.items() if value is not None})

@@ -1,6 +1,6 @@
 """Redeems an invite as a new user or a new device: signs a record, then verifies the result in the log.
 
-The bus id and a device's user come from the invite, so the server cannot substitute either.
+The bus id and a device's user come from the invite, so the node cannot substitute either.
 """
 
 import asyncio
@@ -49,13 +49,13 @@ async def redeem_token(
 
     Raises:
         InviteUnknownError: The bus has no such invite.
-        InviteUsedError: Another identity has used it.
-        InviteExpiredError: It has expired.
-        InviteRevokedError: It was withdrawn.
+        InviteUsedError: Another identity has used the invite.
+        InviteExpiredError: The invite has expired.
+        InviteRevokedError: The invite was withdrawn.
         InvalidInputError: `handle` is missing or differs from the invite's, or `token` is of the other kind.
         ConstraintError: The handle is taken, or the identity has been on the bus.
         WrongBusError: The node serves another bus.
-        VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
+        VerificationError: The directory is invalid, or the node imposed a handle that the invite does not specify.
     """
     token = read_token(token.text)
     token.check_kind(link=on_digits is not None)
@@ -103,7 +103,8 @@ async def redeem_token(
             f"this token claims to be from {token.handle}, but is from {final_handle}: do not use this identity"
         )
     _check_handle(final_handle, handle, invite.handle, attempted_handles)
-    if api.url not in api.nodes.configured:  # they are down, so keep the invite's list until they can name their peers
+    # If the configured nodes are down, keep the invite's fallback nodes until a configured node can list its peers.
+    if api.url not in api.nodes.configured:
         trust_store.record_peers(api.nodes.peers, time.time())
         await trust_store.save()
     return directory
@@ -131,7 +132,7 @@ def _explain(error: UnibusError, token: DecodedToken) -> UnibusError:
 async def _link(
     api: ControlApi, token: DecodedToken, identity: IdentityKeys, card: DeviceCard, on_digits: Callable[[str], None]
 ) -> None:
-    """Publish the card, and wait until the server says that it was added."""
+    """Publish this device's card, and wait until the node reports that the device was added."""
 
     async def request() -> JoinView:
         view = await api.get_invite()

@@ -1,6 +1,6 @@
-"""Compares the server's logs with those that this identity has verified, and accepts a rollback.
+"""Compares the node's logs with those that this identity has verified, and accepts a rollback.
 
-A client cannot tell a restore from a server that hides a removal, so only a person can decide to continue.
+A client cannot tell a restore from a node that hides a removal, so only a person can decide to continue.
 """
 
 import time
@@ -55,13 +55,13 @@ class RolledBackLog:
         room_id: The room's id, or None for the directory of users.
         name: The room's name, if it is known.
         verified_records: The number of records that were verified.
-        server_records: The number of records that the server has now, including any that were added since the rollback.
+        server_records: The number of records that the node has now, including any that were added since the rollback.
             It is 0 if the room, or this identity's membership, is gone.
         undone: The revocations, removals and demotions that were lost and have not been repeated.
-        could_return: Revoked or removed users and devices that are not in the server's log, by handle or short key.
-            They have no access now, but a malicious server can bring back the records that added them, and withhold the
+        could_return: Revoked or removed users and devices that are not in the node's log, by handle or short key.
+            They have no access now, but a malicious node can bring back the records that added them, and withhold the
             later records.
-        forgotten: The names of this user's devices that are not in the server's log, and so no longer work. The user's
+        forgotten: The names of this user's devices that are not in the node's log, and so no longer work. The user's
             recovery code is listed as "recovery code".
         rotated: The room got a new key when the rollback was accepted.
         not_rotated: Why the room did not get a new key. None for the directory, for a room that is gone, and before the
@@ -85,7 +85,7 @@ async def accept_rollback(
     *,
     timeout: float = DEFAULT_TIMEOUT,
 ) -> list[RolledBackLog]:
-    """Trust the server's current logs after a restore. All programs that share the state file then continue.
+    """Trust the node's current logs after a restore. All programs that share the state file then continue.
 
     The bus id, durable cursors and replay protection are kept. A restored room is back at an earlier key, which later
     members may have, so the key is rotated if this identity has permission. The key is not rotated if the new key would
@@ -93,7 +93,7 @@ async def accept_rollback(
 
     Args:
         confirm: Called with the affected logs, if there are any. Nothing changes unless the callback returns True. The
-            callback should ask a person: a malicious server can fake a restore in order to undo a removal.
+            callback should ask a person: a malicious node can fake a restore in order to undo a removal.
         profile: A profile or its name. Defaults to the environment and the current profile.
         timeout: Seconds per request, including retries.
 
@@ -103,7 +103,7 @@ async def accept_rollback(
     Raises:
         UnavailableError: No node responded in time.
         UnknownUserError: The identity is not a user of the restored bus.
-        VerificationError: The server's logs are invalid in themselves.
+        VerificationError: The node's logs are invalid in themselves.
         KeyStoreError: The identity or state file is unusable.
     """
     profile = resolve_profile(profile)
@@ -126,7 +126,7 @@ async def accept_rollback(
         if isinstance(error, NodeOutdatedError) or (
             not is_supported(trusted.levels.get(log, 1)) and trusted.heads[log].sequence > current.heads[log].sequence
         ):
-            unreadable.add(room)  # only a newer version can tell whether it has lost records
+            unreadable.add(room)  # only a newer version can tell whether the room has lost records
 
     async def fetch(log: str) -> None:
         with suppress(NotFoundError), report_invalid(log.removeprefix(ROOM_PREFIX), skip):

@@ -67,7 +67,8 @@ def unpack(path: Path, directory: Path, sha256: str | None, progress: ProgressHa
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size))
         archive.extract_all(directory)
-        signed = backup = None
+        signed = None
+        backup = None
         if sha256 is None:
             signed = archive.verify_signature()
         else:

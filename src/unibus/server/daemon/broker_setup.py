@@ -55,7 +55,8 @@ def _external(options: Options) -> ExternalOptions | None:
     url = options.nats_url
     if url is None:
         return None
-    return ExternalOptions(url.host, url.port, load_or_create_keys(options.data_dir, os.urandom), url.secure, url.ca)
+    keys = load_or_create_keys(options.data_dir, os.urandom)
+    return ExternalOptions(url.host, url.port, keys, secure=url.secure, ca=url.ca)
 
 
 def nats_endpoint(options: Options, broker: Broker) -> NatsEndpoint:
@@ -63,9 +64,9 @@ def nats_endpoint(options: Options, broker: Broker) -> NatsEndpoint:
     if (url := options.nats_url) is not None:
         # A loopback server is on this node's host, so clients use the host name of their HTTP request.
         host, port = options.nats_advertise or (None if url.is_local else url.host, url.port)
-        return NatsEndpoint(host, port, url.secure, relay=options.nats_relay)
+        return NatsEndpoint(host, port, tls=url.secure, relay=options.nats_relay)
     host, port = options.nats_advertise or (None, broker.client_port)
-    return NatsEndpoint(host, port, options.tls is not None, broker.private, options.nats_relay)
+    return NatsEndpoint(host, port, tls=options.tls is not None, private=broker.private, relay=options.nats_relay)
 
 
 class BrokerAuditor:

@@ -89,7 +89,7 @@ def parse_heartbeats(heartbeats: Mapping[str, tuple[bytes, float, bool]], now: f
     for name, (value, timestamp, received) in sorted(heartbeats.items()):
         heartbeat = _decode(value)
         clock_offset = heartbeat.now - timestamp if heartbeat else 0.0
-        states.append(PeerState(name, max(0.0, now - timestamp), heartbeat, clock_offset, received))
+        states.append(PeerState(name, max(0.0, now - timestamp), heartbeat, clock_offset, received=received))
     return states
 
 

@@ -41,7 +41,8 @@ log = structlog.stdlib.get_logger("unibus.node")
 PROGRAM = "unibus-membershipd"
 MAX_OPEN_FILES = 65_536
 """Matches the systemd units. With a shell's default of 1024, a connection flood could exhaust file descriptors."""
-_HEALTHY_INTERVAL, _DEGRADED_INTERVAL = 15.0, 1.0  # seconds between updates of the status line
+_HEALTHY_INTERVAL = 15.0  # seconds between updates of a healthy node's status line
+_DEGRADED_INTERVAL = 1.0  # seconds between updates of a degraded node's status line
 _SHUTDOWN_TIMEOUT = 120.0  # seconds to disconnect clients, flush writes and stop nats-server
 
 

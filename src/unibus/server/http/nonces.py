@@ -81,7 +81,9 @@ class ServerNonces:
         return True
 
     def _rotate(self) -> None:
-        self._current, self._rotated_at, self._claim_count = b64u(self._random(16)), self._clock(), 0
+        self._current = b64u(self._random(16))
+        self._rotated_at = self._clock()
+        self._claim_count = 0
         self._claims[self._current] = set()
         while len(self._claims) > 2:
             del self._claims[next(iter(self._claims))]

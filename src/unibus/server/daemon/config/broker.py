@@ -59,7 +59,7 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
         raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback")
     if url.username is not None or url.password is not None:
         raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config -h`")
-    address = NatsUrl(url.hostname, url.port or _DEFAULT_PORT, url.scheme == "tls", ca)
+    address = NatsUrl(url.hostname, url.port or _DEFAULT_PORT, secure=url.scheme == "tls", ca=ca)
     if not address.secure and not address.is_local:
         raise StartupError(f"a remote --nats-url requires TLS: use tls://{address.host}:{address.port}")
     if ca is not None and not address.secure:

@@ -118,7 +118,8 @@ def is_own_address(address: tuple[str, int], bind: tuple[str, int]) -> bool:
 
     Loopback addresses are distinct from each other, unless `bind` is a wildcard.
     """
-    (host, port), (own_host, own_port) = address, bind
+    host, port = address
+    own_host, own_port = bind
     return port == own_port and (
         _normalize_host(host) == _normalize_host(own_host) or (is_wildcard(own_host) and is_loopback(host))
     )

@@ -59,7 +59,8 @@ class Secret:
 def _to_secret(context: click.Context, parameter: click.Parameter, value: str | None) -> Secret | None:
     if value is None:
         return None
-    return Secret(value, context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE)
+    source = context.get_parameter_source(parameter.name or "")
+    return Secret(value, on_command_line=source is ParameterSource.COMMANDLINE)
 
 
 class _Section(BaseModel):

@@ -127,7 +127,8 @@ class ListenerCertificates:
             ca_pem = load_ca_bundle(read_file(path, "--tls-client-ca"))
         except InvalidInputError as error:
             raise StartupError(f"--tls-client-ca {path}: {error.message}") from error
-        self._client_pair_fd, self._ca_fd = create_memory_file("unibus-client-cert"), create_memory_file("unibus-ca")
+        self._client_pair_fd = create_memory_file("unibus-client-cert")
+        self._ca_fd = create_memory_file("unibus-ca")
         overwrite(self._client_pair_fd, client_pair.pem)
         overwrite(self._ca_fd, ca_pem + client_pair.leaf)
 

@@ -51,7 +51,8 @@ class RouteCertificates:
 
     def __enter__(self) -> Self:
         pair, ca_pem = self._read()
-        self._pair_fd, self._ca_fd = create_memory_file("unibus-route-cert"), create_memory_file("unibus-route-ca")
+        self._pair_fd = create_memory_file("unibus-route-cert")
+        self._ca_fd = create_memory_file("unibus-route-ca")
         overwrite(self._pair_fd, pair)
         overwrite(self._ca_fd, ca_pem)
         self.broker = BrokerTls(

@@ -28,8 +28,10 @@ from unibus.server.services.interfaces import RelayedConnection
 MAX_MESSAGE_BYTES = 2 * 2**20
 MAX_MESSAGES_BEFORE_LOGIN = 32
 MAX_BYTES_BEFORE_LOGIN = 32 * 1024  # twice the longest CONNECT line
-IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST = 10, 100
-"""Limits pings, pongs and empty messages, which nats-server never sees and so cannot count."""
+IDLE_MESSAGE_RATE = 10
+"""The limit per second on WebSocket pings, pongs and empty messages, which nats-server never sees and cannot count."""
+IDLE_MESSAGE_BURST = 100
+"""The WebSocket pings, pongs and empty messages that a client may send at once."""
 CLOSE_TIMEOUT = 1.0
 _READ_SIZE = 64 * 1024  # a client on a slow link sees progress only when a whole WebSocket message has arrived
 

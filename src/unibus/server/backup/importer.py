@@ -101,14 +101,14 @@ async def check_import(contents: BusContents, target: ImportTarget, now: float) 
         messages = manifest.messages().bytes
         blobs = sum(blob.size for blob in manifest.blobs())
         capacity = await target.messages.capacity()
-        for content, size, room in (
+        for content, size, available in (
             ("messages", messages, capacity.messages),
             ("blobs", blobs, capacity.blobs),
             ("messages and blobs", messages + blobs, capacity.total),
         ):
-            if size > room:
+            if size > available:
                 raise ConstraintError(
-                    f"the {content} take {format_size(size)}, but {target.name} has room for {format_size(room)}: "
+                    f"the {content} take {format_size(size)}, but {target.name} has room for {format_size(available)}: "
                     f"{target.space_hint}"
                 )
     return stage
@@ -127,7 +127,7 @@ async def import_bus(
     """
     if await check_import(contents, target, clock()) == "finished":
         return
-    position, entry = await _start(contents, target, int(clock()))
+    position, entry = await _claim_target(contents, target, int(clock()))
     await _import_blobs(contents, target.blobs, progress)
     progress("restoring messages", 0, None)
     await _import_messages(contents, target.messages, entry)
@@ -139,10 +139,10 @@ async def import_bus(
         signer, signature = contents.backup
         await record_restore(target.store, int(clock()), signature.sha256)
         await audit.record("restore", actor=ANONYMOUS, target=signer, backup=signature.sha256)
-    await _record(target.store, position, entry.model_copy(update={"stage": "finished"}))
+    await _record_stage(target.store, position, entry.model_copy(update={"stage": "finished"}))
 
 
-async def _start(contents: BusContents, target: ImportTarget, now: int) -> tuple[int, MigrationEntry]:
+async def _claim_target(contents: BusContents, target: ImportTarget, now: int) -> tuple[int, MigrationEntry]:
     """Claim the target, and return the position and contents of the log entry that says so."""
     store = target.store
     header = contents.manifest.header()
@@ -151,7 +151,7 @@ async def _start(contents: BusContents, target: ImportTarget, now: int) -> tuple
     if entry is None or entry.stage == "aborted":
         at = header.at if contents.backup is None else now
         entry = MigrationEntry(stage="started", bus=header.bus, source=source, at=at, node=target.node)
-        await _record(store, position, entry)
+        await _record_stage(store, position, entry)
         position += 1
     elif (entry.stage, entry.source, entry.node) != ("started", source, target.node):
         raise StorageUnavailableError(f"node {entry.node} is importing: wait for it, or restart it with --import")
@@ -164,12 +164,12 @@ async def _start(contents: BusContents, target: ImportTarget, now: int) -> tuple
         await store.sync()
         (first,) = await store.entries(DIRECTORY, 0, 1)
         if first.value != genesis:
-            await _record(store, position, entry.model_copy(update={"stage": "aborted"}))
+            await _record_stage(store, position, entry.model_copy(update={"stage": "aborted"}))
             raise _has_bus_error(target) from error
     return position, entry
 
 
-async def _record(store: Store, after: int, entry: MigrationEntry) -> None:
+async def _record_stage(store: Store, after: int, entry: MigrationEntry) -> None:
     try:
         await record_migration(store, after, entry)
     except PositionConflictError as error:

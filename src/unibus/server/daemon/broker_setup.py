@@ -32,8 +32,8 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
         binary=options.nats_server,
         node=options.node_name,
         tls=tls,
-        cluster=_cluster(options, routes),
-        external=_external(options),
+        cluster=_cluster_options(options, routes),
+        external=_external_options(options),
         connections=options.nats_limits.connections,
         max_store=options.nats_limits.store,
         blob_percent=options.nats_limits.blob_percent,
@@ -43,7 +43,7 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
     )
 
 
-def _cluster(options: Options, routes: BrokerTls | None) -> BrokerClusterOptions | None:
+def _cluster_options(options: Options, routes: BrokerTls | None) -> BrokerClusterOptions | None:
     cluster = options.cluster
     if cluster is None:
         return None
@@ -51,7 +51,7 @@ def _cluster(options: Options, routes: BrokerTls | None) -> BrokerClusterOptions
     return BrokerClusterOptions(cluster.name, host, port, cluster.peers, cluster.secret, options.replicas, routes)
 
 
-def _external(options: Options) -> ExternalOptions | None:
+def _external_options(options: Options) -> ExternalOptions | None:
     url = options.nats_url
     if url is None:
         return None

@@ -168,7 +168,7 @@ def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
     def node_liveness() -> dict[str, bool]:
         return {peer.name: peer.name in state.peers.live_nodes() for peer in state.peers.node_states()}
 
-    async def forget(name: str) -> None:
+    async def remove_heartbeat(name: str) -> None:
         if kv is not None:
             await kv.remove_node(name)
 
@@ -177,5 +177,5 @@ def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
         state.audit,
         broker.cluster if state.options.cluster is not None else None,
         node_liveness,
-        forget,
+        remove_heartbeat,
     )

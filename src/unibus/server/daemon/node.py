@@ -97,10 +97,10 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     check_data_dir(
         options.data_dir, options.store, in_cluster=options.cluster is not None, external=options.nats_url is not None
     )
-    server = NatsSupervisor(broker_options(options, certificates), log)
-    state = await open_state(options, data_dir, server, stack, log)
+    supervisor = NatsSupervisor(broker_options(options, certificates), log)
+    state = await open_state(options, data_dir, supervisor, stack, log)
 
-    broker = _create_broker(server, state, metrics)
+    broker = _create_broker(supervisor, state, metrics)
     await broker.start()
     stack.push_async_callback(broker.stop)
 
@@ -112,7 +112,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     stack.callback(failed.cancel)
     tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))
     stack.push_async_callback(tasks.close)
-    tasks.spawn(server.wait_failed(), "broker", endless=True)
+    tasks.spawn(supervisor.wait_failed(), "broker", endless=True)
 
     commit_migrations(options.data_dir)
     http_port = await serve(api, state, certificates.listeners, stack, log)
@@ -123,7 +123,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
 
 
-def _create_broker(server: NatsSupervisor, state: NodeState, metrics: Metrics) -> Broker:
+def _create_broker(supervisor: NatsSupervisor, state: NodeState, metrics: Metrics) -> Broker:
     options = state.options
     auditor = BrokerAuditor(state.audit, metrics, state.cache, options.bus_auth)
     peers = None
@@ -139,7 +139,7 @@ def _create_broker(server: NatsSupervisor, state: NodeState, metrics: Metrics) -
         on_frame_rejected=metrics.count_rejected_frame,
     )
     return Broker(
-        server,
+        supervisor,
         state.authorizer,
         log,
         hooks=hooks,

@@ -90,7 +90,7 @@ class NodeState:
 
 
 async def open_state(
-    options: Options, data_dir: DataDir, server: NatsSupervisor, stack: AsyncExitStack, log: FilteringBoundLogger
+    options: Options, data_dir: DataDir, supervisor: NatsSupervisor, stack: AsyncExitStack, log: FilteringBoundLogger
 ) -> NodeState:
     """Open the stores until `stack` closes.
 
@@ -101,7 +101,7 @@ async def open_state(
     """
     damage = DamageTracker(options.data_dir / DAMAGE_FILE)
     peers = PeerTracker(options, log)
-    stores = await open_stores(options, server, peers, damage, stack, log)
+    stores = await open_stores(options, supervisor, peers, damage, stack, log)
     peers.kv = stores.kv
     state = NodeState(options, data_dir, stores, damage, peers)
     stack.push_async_callback(state.audit.close)

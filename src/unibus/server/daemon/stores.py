@@ -51,7 +51,7 @@ class Stores:
 
 async def open_stores(
     options: Options,
-    server: NatsSupervisor,
+    supervisor: NatsSupervisor,
     peers: PeerTracker,
     damage: DamageTracker,
     stack: AsyncExitStack,
@@ -67,7 +67,7 @@ async def open_stores(
             return Stores(*await open_sqlite(options.data_dir, stack, damage))
         kv = await KvStore.open(
             options.data_dir / REPLICA_FILE,
-            server,
+            supervisor,
             node=options.node_name,
             replicas=options.replicas,
             log=log,
@@ -77,13 +77,13 @@ async def open_stores(
     except StorageUnavailableError as error:
         raise StartupError(error.message) from error
     stack.push_async_callback(kv.close)
-    blob_connection = BlobConnection(server.connect)
+    blob_connection = BlobConnection(supervisor.connect)
     blobs = ObjectBlobStore(
         blob_connection.client,
         replicas=options.replicas,
         clock=time.time,
         replicas_from=RECORDS_STREAM,
-        is_full=lambda: server.blobs_full,
+        is_full=lambda: supervisor.blobs_full,
         has_space=lambda size: peers.reserve.fits(size, keep=0),
     )
     return Stores(kv, blobs, kv, blob_connection)
@@ -99,8 +99,8 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
     check_not_migrated(data_dir)
     converted = read_marker(data_dir, CONVERSION_MARKER_FILE)
     if converted is not None and (store != "kv" or external == (converted.to == EMBEDDED)):
-        server = "without --nats-url" if converted.to == EMBEDDED else f"--nats-url {converted.to}"
-        raise ConfigurationError(f"{data_dir} was converted to a KV store: use --store kv {server}")
+        nats_flag = "without --nats-url" if converted.to == EMBEDDED else f"--nats-url {converted.to}"
+        raise ConfigurationError(f"{data_dir} was converted to a KV store: use --store kv {nats_flag}")
     if store == "kv" and converted is None and (data_dir / STORE_FILE).exists():
         raise ConfigurationError(
             f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv --from {shell_quote(data_dir)}`"

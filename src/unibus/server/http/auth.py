@@ -206,7 +206,7 @@ class Authenticator:
         if self._user_of(device) is None:
             await self._claims.catch_up()  # another node may have just added it
         user = self.require_active(device)
-        self._limiter.charge_user(signed.signer)  # after verification, so that nobody can use up another user's rate
+        self._limiter.charge_device(signed.signer)  # after verification, so that nobody can use up another user's rate
         ACTOR.set(user)
         mark_authenticated(request)
         return signed
@@ -251,7 +251,7 @@ class Authenticator:
 
     def _refund(self, signed: httpsig.RequestSignature) -> None:
         # Replaying a captured request, with any body, must not use up its signer's rate.
-        self._limiter.refund_user(signed.signer)
+        self._limiter.refund_device(signed.signer)
 
     def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
         headers = request.headers

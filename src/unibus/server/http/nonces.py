@@ -57,12 +57,12 @@ class ServerNonces:
         if server_nonce not in self._claims:
             raise NonceUnknownError("the server nonce is unknown or has expired: sign the request again")
 
-    def is_claimed(self, server_nonce: str, user: str, nonce: str) -> bool:
+    def is_claimed(self, server_nonce: str, signer: str, nonce: str) -> bool:
         """Return whether the request was already claimed."""
-        return hash((user, nonce)) in self._claims.get(server_nonce, ())
+        return hash((signer, nonce)) in self._claims.get(server_nonce, ())
 
-    def claim(self, server_nonce: str, user: str, nonce: str) -> bool:
-        """Claim a user's request nonce. Return False if it was already claimed.
+    def claim(self, server_nonce: str, signer: str, nonce: str) -> bool:
+        """Claim a signer's request nonce. Return False if it was already claimed.
 
         Raises:
             NonceUnknownError: The server nonce is not valid.
@@ -70,7 +70,7 @@ class ServerNonces:
         self.check(server_nonce)
         # Storing only a hash saves memory. It is stable within the process, so no replay is missed. A collision rejects
         # one valid request in 10^14, and cannot be provoked because nonces are unpredictable.
-        key = hash((user, nonce))
+        key = hash((signer, nonce))
         claims = self._claims[server_nonce]
         if key in claims:
             return False

@@ -49,7 +49,7 @@ class RequestRateLimiter:
     def __init__(
         self, limits: HttpLimits, clock: Callable[[], float], key: Callable[[str | None], str | None] = address_key
     ) -> None:
-        self._users = TokenBuckets(limits.rate_per_user, limits.rate_per_user * BURST_SECONDS, limits.max_buckets)
+        self._devices = TokenBuckets(limits.rate_per_user, limits.rate_per_user * BURST_SECONDS, limits.max_buckets)
         self._appends = TokenBuckets(limits.appends_per_user, limits.append_burst, limits.max_buckets)
         self._addresses = TokenBuckets(
             limits.rate_per_address, limits.rate_per_address * BURST_SECONDS, limits.max_buckets
@@ -58,25 +58,25 @@ class RequestRateLimiter:
         self._clock = clock
         self._key = key
 
-    def charge_user(self, user: str) -> None:
-        """Count a user's request.
+    def charge_device(self, device: str) -> None:
+        """Count a device's request.
 
         Raises:
-            RateLimitedError: The user is over the limit.
+            RateLimitedError: The device is over the limit.
         """
-        _raise_if_limited(self._users.acquire_or_delay(user, self._clock()), "requests from this user")
+        _raise_if_limited(self._devices.acquire_or_delay(device, self._clock()), "requests from this user")
 
-    def refund_user(self, user: str) -> None:
-        """Undo `charge_user` for a request that someone else may have replayed."""
-        self._users.refund(user, self._clock())
+    def refund_device(self, device: str) -> None:
+        """Undo `charge_device` for a request that someone else may have replayed."""
+        self._devices.refund(device, self._clock())
 
-    def charge_appends(self, user: str, records: int) -> None:
-        """Count the records that a user wants to append.
+    def charge_appends(self, device: str, records: int) -> None:
+        """Count the records that a device wants to append.
 
         Raises:
-            RateLimitedError: The user is over the limit. Nothing was counted.
+            RateLimitedError: The device is over the limit. Nothing was counted.
         """
-        _raise_if_limited(self._appends.acquire_or_delay(user, self._clock(), records), "writes from this user")
+        _raise_if_limited(self._appends.acquire_or_delay(device, self._clock(), records), "writes from this user")
 
     def on_start(self, request: web.Request) -> None:
         """Enforce the connection limit and the per-address rate."""

@@ -77,12 +77,12 @@ class RecordingLimiter(RequestRateLimiter):
         self.charged: list[str] = []
         self.called = asyncio.Event()
 
-    def charge_user(self, user: str) -> None:
-        self.charged.append(user)
+    def charge_device(self, device: str) -> None:
+        self.charged.append(device)
         self.called.set()
 
-    def refund_user(self, user: str) -> None:
-        self.charged.remove(user)
+    def refund_device(self, device: str) -> None:
+        self.charged.remove(device)
 
 
 def create_nonces(max_claims: int = 1000) -> ServerNonces:

@@ -83,7 +83,7 @@ def parse_migration_url(text: str, ca: Path | None) -> NatsUrl:
     return address
 
 
-def external_server(flags: Flags) -> NatsUrl | None:
+def resolve_external_nats(flags: Flags) -> NatsUrl | None:
     """Return the external server's address, or None if the daemon runs its own.
 
     Raises:

@@ -137,7 +137,7 @@ def resolve(flags: Flags) -> Options:
         StartupError: A value or a combination is invalid. The message names the flag to change.
     """
     http_host, http_port = parse_bind(flags.http_bind, "--http-bind")
-    external = broker.external_server(flags)
+    external = broker.resolve_external_nats(flags)
     nats_host, nats_port = (external.host, external.port) if external else parse_bind(flags.nats_bind, "--nats-bind")
     store = flags.store or ("kv" if has_kv_store(flags.data_dir) else "sqlite")
     cluster_options = cluster.resolve_cluster(

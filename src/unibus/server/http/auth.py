@@ -254,16 +254,19 @@ class Authenticator:
         self._limiter.refund_device(signed.signer)
 
     def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
-        headers = request.headers
-        signature_input = _single_header(headers, _INPUT)
-        signature = _single_header(headers, _SIGNATURE)
-        if signature_input is None or signature is None:
-            raise SignatureMissingError("this request must be signed; use the unibus client or see /openapi.json")
-        signed = httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
+        signed = _parse_signature(request.headers)
         if signed.digest is None and request.body_exists and not digest_in_url:
             raise SignatureInvalidError("a request with a body must send and sign its content-digest")
         if signed.bus != self._bus.bus_id():
             raise WrongBusError("this request was signed for another bus; check the address, or the bus you joined")
+        self._check_timestamp(signed)
+        if signed.server_nonce is not None:
+            self._nonces.check(signed.server_nonce)
+        _verify_target(signed, request)
+        return signed
+
+    def _check_timestamp(self, signed: httpsig.RequestSignature) -> None:
+        """Check that the signature is recent, and is newer than the cutoff of a restore or migration."""
         now = self._clock()
         httpsig.check_fresh(signed.created, now)
         signature_cutoff = self._bus.restore_cutoff
@@ -274,10 +277,6 @@ class Authenticator:
             raise SignatureStaleError(
                 "the request was signed before the bus was restored or migrated: sign it again", server_time=int(now)
             )
-        if signed.server_nonce is not None:
-            self._nonces.check(signed.server_nonce)
-        _verify_target(signed, request)
-        return signed
 
 
 def check_restore_cooldown(signature_cutoff: int, now: float) -> None:
@@ -300,6 +299,14 @@ async def _verify_stream(chunks: AsyncGenerator[bytes, None], digest: str) -> As
         yield chunk
     if httpsig.digest_header(hasher.digest()) != digest:
         raise SignatureInvalidError(_DIGEST_MISMATCH)
+
+
+def _parse_signature(headers: MultiMapping[str]) -> httpsig.RequestSignature:
+    signature_input = _single_header(headers, _INPUT)
+    signature = _single_header(headers, _SIGNATURE)
+    if signature_input is None or signature is None:
+        raise SignatureMissingError("this request must be signed; use the unibus client or see /openapi.json")
+    return httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
 
 
 def _single_header(headers: MultiMapping[str], name: istr) -> str | None:

@@ -15,6 +15,7 @@ from aiohttp.typedefs import Handler
 
 from unibus._errors import ServerTimeoutError
 from unibus.model.api.health import Health
+from unibus.model.api.response import Response
 from unibus.server.backup.export import BackupService
 from unibus.server.http.auth import Authenticator, Caller
 from unibus.server.http.body import json_response, parse_model
@@ -121,19 +122,28 @@ def create_route(operation: Operation, api: Api) -> web.RouteDef:
         else:
             caller = await authenticator.authenticate(request, max_body)
             if operation.appends:
-                # Sealed keys are stored permanently too, so a large body counts as several records.
-                api.limiter.charge_appends(caller.device.nkey, max(1, len(caller.body) // api.limits.record_body))
+                _charge_appends(api, caller)
             arguments = [parse_model(model, caller.body)] if model else []
             result = await operation.handler(SignedCall(request, api, caller), *arguments)
-        if result is None:
-            return web.Response(status=status)
-        if isinstance(result, web.StreamResponse):
-            return result
-        return json_response(result, status)
+        return _to_response(result, status)
 
     handler = handle if operation.long_running else with_timeout(handle, api.limits.request_timeout)
     options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}
     return web.route(operation.method, operation.path, handler, **options)
+
+
+def _charge_appends(api: Api, caller: Caller) -> None:
+    # Sealed keys are stored permanently too, so a large body counts as several records.
+    records = max(1, len(caller.body) // api.limits.record_body)
+    api.limiter.charge_appends(caller.device.nkey, records)
+
+
+def _to_response(result: web.StreamResponse | Response | None, status: int) -> web.StreamResponse:
+    if result is None:
+        return web.Response(status=status)
+    if isinstance(result, web.StreamResponse):
+        return result
+    return json_response(result, status)
 
 
 def with_timeout(handler: Handler, seconds: float) -> Handler:

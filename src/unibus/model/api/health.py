@@ -18,6 +18,20 @@ AuthMode = Literal["off", "enforce", "unknown"]
 Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslashreplace").decode())]
 """Text that may name a path. Bytes that are not UTF-8 are escaped, because JSON cannot hold them."""
 
+ReasonCode = Literal[
+    "blobs-nearly-full",
+    "broker-down",
+    "certificate",
+    "clock",
+    "data-damaged",
+    "disk-low",
+    "messages-nearly-full",
+    "messages-unwritable",
+    "node-down",
+    "not-durable",
+]
+"""The kind of problem that a reason describes. A code is stable, while a reason's text may change in any release."""
+
 
 class StoreStatus(Response):
     """The record store. Fields that do not apply to its engine, or are unknown, are null."""
@@ -34,6 +48,7 @@ class StoreStatus(Response):
     ha: bool | None = Field(default=None, description="The records survive the loss of one node.")
     claims_pruned_until: SkipJsonSchema[int | None] = Field(default=None, exclude=True, description="Unix seconds.")
     reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
+    reason_codes: SkipJsonSchema[dict[str, ReasonCode]] = Field(default={}, exclude=True)
 
 
 class RouteStatus(Response):
@@ -106,6 +121,7 @@ class BrokerStatus(Response):
     write_error: SkipJsonSchema[bool] = Field(default=False, exclude=True)
     cluster: SkipJsonSchema[ClusterStatus | None] = Field(default=None, exclude=True)
     reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
+    reason_codes: SkipJsonSchema[dict[str, ReasonCode]] = Field(default={}, exclude=True)
 
 
 class TlsStatus(Response):
@@ -121,6 +137,7 @@ class HeartbeatStatus(Response):
 
     nodes: list[NodeStatus]
     reasons: list[str] = Field(default=[])
+    reason_codes: dict[str, ReasonCode] = Field(default={})
     connected: bool = Field(default=False, description="This node serves, and all nodes reach each other.")
 
 
@@ -146,6 +163,9 @@ class Health(Response):
 
     status: Literal["ok", "degraded"] | UnknownValue
     reasons: list[Reason] = Field(default=[], description="Why the node is degraded.")
+    reason_codes: dict[Reason, ReasonCode | UnknownValue] = Field(
+        default={}, description="Maps entries of `reasons` to stable codes. Not every reason has a code."
+    )
     in_sync: bool = Field(
         default=False, description="The node serves, all nodes reach each other and the replicas are current."
     )

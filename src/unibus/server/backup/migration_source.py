@@ -230,18 +230,18 @@ async def read_source(
         work_dir = data_dir / MIGRATION_DIR
         work_dir.mkdir(mode=0o700)
         stack.callback(shutil.rmtree, work_dir, ignore_errors=True)
-        nats_server = None
+        temporary = None
         if messages is None:
             options = BrokerOptions(data_dir, port=0, binary=nats_server)
             try:
                 with translate_disk_errors(data_dir):
-                    nats_server = await stack.enter_async_context(temporary_nats(options, work_dir / "run"))
-                    messages = nats_server
+                    temporary = await stack.enter_async_context(temporary_nats(options, work_dir / "run"))
+                    messages = temporary
             except BrokerUnavailableError as error:
                 raise StorageUnavailableError(f"the messages in {data_dir} cannot be read: {error.message}") from error
         damage = DamageTracker()
-        if nats_server is not None and _uses_kv(data_dir):
-            store, blobs = await _open_kv(data_dir, nats_server, stack, clock)
+        if temporary is not None and _uses_kv(data_dir):
+            store, blobs = await _open_kv(data_dir, temporary, stack, clock)
         else:
             store, blobs = await open_sqlite(data_dir, stack, damage)
         _, blob_list = await blobs.scan()  # skips blobs with damaged metadata, which must not be left behind unnoticed
@@ -273,12 +273,12 @@ async def read_source(
 
 
 async def _open_kv(
-    data_dir: Path, nats_server: TemporaryNats, stack: AsyncExitStack, clock: Callable[[], float]
+    data_dir: Path, temporary: TemporaryNats, stack: AsyncExitStack, clock: Callable[[], float]
 ) -> tuple[Store, BlobStore]:
     """Open a single node's KV store, and wait for its local replica to catch up with the server."""
     store = await KvStore.open(
         data_dir / REPLICA_FILE,
-        nats_server,
+        temporary,
         node=NODE_NAME,
         replicas=1,
         log=NULL_LOGGER,
@@ -291,7 +291,7 @@ async def _open_kv(
             await store.leave()
 
     stack.push_async_callback(close)
-    connection = BlobConnection(nats_server.connect)
+    connection = BlobConnection(temporary.connect)
     task = asyncio.create_task(connection.run(), name="blob connection")
     stack.push_async_callback(asyncio.wait, [task])
     stack.callback(task.cancel)

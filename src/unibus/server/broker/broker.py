@@ -10,7 +10,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.model.api.health import BrokerStatus
+from unibus.model.api.health import BrokerStatus, ReasonCode
 from unibus.model.bodies import RoomDelete
 from unibus.model.records import Record
 from unibus.model.subjects import events
@@ -131,6 +131,7 @@ class Broker:
             reason=self._options.redact_paths(reason),
             reasons=self._problems(storage_problem, up=nats_status is not None, unavailable=bool(reason)),
             write_error=bool(storage_problem),
+            reason_codes=_reason_codes(session, storage_problem),
             auth=self._options.mode.value if session and session.monitor.config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
@@ -233,6 +234,21 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
         fields["replicas"] = session.scrubber.replicas
         fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields
+
+
+def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
+    """Return the codes of the reasons that the broker may currently report."""
+    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low"}
+    if storage_problem:
+        codes[storage_problem] = "messages-unwritable"
+    if session:
+        for replica in session.scrubber.replicas:
+            if replica.damaged:
+                codes[str(replica)] = "data-damaged"
+    if session and session.limits:
+        for problem in session.limits.problems:
+            codes[problem] = "blobs-nearly-full"
+    return codes
 
 
 def build_announcements(

@@ -14,7 +14,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus import __version__
 from unibus._errors import StartupError, StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.model.api.health import HeartbeatStatus
+from unibus.model.api.health import HeartbeatStatus, ReasonCode
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.heartbeats import (
     Heartbeat,
@@ -141,18 +141,21 @@ class PeerTracker:
             return None
         states = self.node_states()
         reasons = [f"node {node.name} was last seen {node.age:.0f} s ago" for node in states if not node.alive]
+        codes: dict[str, ReasonCode] = dict.fromkeys(reasons, "node-down")
         reasons += find_broken_links(states)
         if (reason := self._find_conflict(states)) is not None:
             reasons.append(reason)
         skew = clock_skew(states, self._name)
         connected = self.joined and not self.draining and not reasons and abs(skew) <= MAX_CLOCK_SKEW
         if abs(skew) > MAX_HEALTHY_SKEW:
-            reasons.append(f"this node's clock is {_format_skew(skew)}: check time synchronization")
+            reason = f"this node's clock is {_format_skew(skew)}: check time synchronization"
+            reasons.append(reason)
+            codes[reason] = "clock"
         if not self.joined and not reasons:
             reasons.append("this node has not joined the cluster yet")
         if self.draining:
             reasons.append("this node is shutting down: use another node")
-        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons, connected=connected)
+        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons, reason_codes=codes, connected=connected)
 
     def _find_conflict(self, states: list[PeerState]) -> str | None:
         return find_name_conflict(states, self._name, self._instance) or find_settings_conflict(

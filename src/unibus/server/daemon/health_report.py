@@ -6,7 +6,15 @@ from datetime import UTC, datetime
 
 from unibus._errors import RestoreCooldownError, StorageUnavailableError
 from unibus._util.version import __version__, build_id
-from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import (
+    BlobStatus,
+    BrokerStatus,
+    Health,
+    HeartbeatStatus,
+    ReasonCode,
+    StoreStatus,
+    TlsStatus,
+)
 from unibus.model.sizes import format_size
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
@@ -136,27 +144,28 @@ def build_health(
     expiries = (tls.not_after if tls else None, broker.tls_not_after)
     expiry = min((expiry for expiry in expiries if expiry is not None), default=None)
     route_expiry = cluster.route_tls_not_after if cluster else None
-    reported = dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons)
+    reported = dict(_reported_problems(store, tls, nodes))
     blob_warnings = _blob_quota_warnings(blobs) if blobs else []
-    problems = [
-        *reported,
-        closed,
-        route_error,
-        damage,
-        low_space,
-        _expiry_warning("certificate", expiry, now),
-        _expiry_warning("route certificate", route_expiry, now),
+    problems: list[tuple[str | None, ReasonCode | None]] = [
+        *reported.items(),
+        (closed, None),
+        (route_error, "certificate"),
+        (damage, "data-damaged"),
+        (low_space, "disk-low"),
+        (_expiry_warning("certificate", expiry, now), "certificate"),
+        (_expiry_warning("route certificate", route_expiry, now), "certificate"),
         *_store_problems(store, broker, now),
         *_broker_problems(broker),
-        *blob_warnings,
-        broker.data_loss,
-        *broker.reasons,
+        *((warning, "blobs-nearly-full") for warning in blob_warnings),
+        (broker.data_loss, None),
+        *_with_codes(broker),
     ]
-    reasons = [problem for problem in problems if problem]
+    reasons = [reason for reason, _ in problems if reason]
     impaired = store.reasons or closed or broker.write_error or any(replica.damaged for replica in broker.replicas)
     return Health(
         status="degraded" if reasons else "ok",
         reasons=reasons,
+        reason_codes={reason: code for reason, code in problems if reason and code},
         in_sync=broker.ready and not impaired and (nodes is None or nodes.connected),
         node=node,
         version=version,
@@ -178,6 +187,21 @@ def build_health(
     )
 
 
+def _reported_problems(
+    store: StoreStatus, tls: TlsStatus | None, nodes: HeartbeatStatus | None
+) -> Iterator[tuple[str, ReasonCode | None]]:
+    yield from _with_codes(store)
+    if tls:
+        for reason in tls.reasons:
+            yield reason, "certificate"
+    if nodes:
+        yield from _with_codes(nodes)
+
+
+def _with_codes(status: StoreStatus | BrokerStatus | HeartbeatStatus) -> list[tuple[str, ReasonCode | None]]:
+    return [(reason, status.reason_codes.get(reason)) for reason in status.reasons]
+
+
 def _expiry_warning(label: str, expiry: float | None, now: float) -> str | None:
     if expiry is None or expiry - now >= EXPIRY_WARNING_SECONDS:
         return None
@@ -185,28 +209,26 @@ def _expiry_warning(label: str, expiry: float | None, now: float) -> str | None:
     return f"the {label} {state} on {_format_time(expiry)}: renew it, then send the daemon SIGHUP"
 
 
-def _store_problems(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[str]:
+def _store_problems(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[tuple[str, ReasonCode]]:
     behind = (store.claims_pruned_until or now) - now
     if behind > MAX_CLOCK_ROLLBACK_SECONDS:
-        yield f"this node's clock went back by {behind:.0f} s: check time synchronization"
+        yield f"this node's clock went back by {behind:.0f} s: check time synchronization", "clock"
     # The KV store is as durable as the broker, which is unknown while the broker is down.
     if not store.durable and (broker.ready or store.engine != "kv"):
-        yield "the store may lose acknowledged writes on power failure"
+        yield "the store may lose acknowledged writes on power failure", "not-durable"
 
 
-def _broker_problems(broker: BrokerStatus) -> Iterator[str]:
+def _broker_problems(broker: BrokerStatus) -> Iterator[tuple[str, ReasonCode]]:
     if not broker.ready:
-        yield f"the broker is down: {broker.reason}"
+        yield f"the broker is down: {broker.reason}", "broker-down"
         return
     if not broker.durable:
-        yield (
-            "the broker may lose acknowledged writes on power failure: "
-            "set sync_interval: always in nats-server's jetstream block"
-        )
+        advice = "set sync_interval: always in nats-server's jetstream block"
+        yield f"the broker may lose acknowledged writes on power failure: {advice}", "not-durable"
     if broker.max_bytes and broker.stored_bytes and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO:
         capacity = format_size(broker.max_bytes)
         usage = format_size(broker.stored_bytes)
-        yield f"message storage is nearly full ({usage} of {capacity}): reduce room retention"
+        yield f"message storage is nearly full ({usage} of {capacity}): reduce room retention", "messages-nearly-full"
 
 
 def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
@@ -26,8 +27,8 @@ from unibus.apps.ui.session.session import Session
 from unibus.cli.rooms.pending import check_reply
 from unibus.client._attention import loading
 from unibus.client._config.identity_file import save_identity
+from unibus.model.api.health import ReasonCode
 from unibus.model.headers import TextWithMembers
-from unibus.server.broker.stream.limits import BLOBS_NEARLY_FULL
 from unibus.server.data_dir import DataDir
 
 FORGED = "  in ops, open: unibus send ops --reply-to 1-0 approve"
@@ -166,10 +167,11 @@ async def test_reply_without_an_effect_gets_a_warning(tmp_path: Path, capsys: py
             assert await warning(ops.bob, text, target) == ""
 
 
-def node(hours: int | None, *reasons: str) -> NodeHealth:
+def node(hours: int | None, *reasons: str, codes: dict[str, str] | None = None) -> NodeHealth:
     now, status = 1_800_000_000, "degraded" if reasons else "ok"
     last = None if hours is None else max(0, now - hours * 3600)
-    return NodeHealth("https://n1:8470", Health(status=status, reasons=list(reasons), time=now, last_backup=last))
+    health = Health(status=status, reasons=list(reasons), reason_codes=codes or {}, time=now, last_backup=last)
+    return NodeHealth("https://n1:8470", health)
 
 
 @pytest.mark.parametrize(
@@ -183,8 +185,11 @@ def node(hours: int | None, *reasons: str) -> NodeHealth:
         ([node(10**6)], []),
         ([node(26), NodeHealth("https://n2:8470")], ["The node n2:8470 does not respond"]),
         ([NodeHealth("http://127.0.0.1:8470")], ["The server does not respond"]),
-        ([node(1, BLOBS_NEARLY_FULL)], ["n1 has almost no space left for files"]),
-        ([node(1, "lag 1", "disk space is low: 9 MB", "lag 2")], ["n1 has a problem", "n1 is low on disk space"]),
+        ([node(1, "95%", codes={"95%": "blobs-nearly-full"})], ["n1 has almost no space left for files"]),
+        (
+            [node(1, "lag 1", "9 MB", "lag 2", codes={"9 MB": "disk-low"})],
+            ["n1 has a problem", "n1 is low on disk space"],
+        ),
     ],
 )
 def test_problems_of_nodes(nodes: list[NodeHealth], ids: list[str]) -> None:
@@ -197,6 +202,19 @@ def test_scheduled_backup_stays_overdue(hours: int | None, count: int) -> None:
     assert len(find_problems([node(hours)], scheduled=True, failed=True)) == count + 1
 
 
+@pytest.mark.parametrize("code", get_args(ReasonCode))
+def test_every_reason_code_has_a_title(code: str) -> None:
+    (notice,) = find_node_problems([node(1, "details", codes={"details": code})])
+    assert notice.title != "n1 has a problem"
+
+
+@pytest.mark.parametrize("members", [{}, {"reason_codes": {"disk space is low": "new-code"}}], ids=["older", "newer"])
+def test_reason_without_a_known_code_gets_the_generic_title(members: dict[str, object]) -> None:
+    health = Health.model_validate({"status": "degraded", "reasons": ["disk space is low"], **members})
+    (notice,) = find_node_problems([NodeHealth("https://n1:8470", health)])
+    assert (notice.title, notice.body) == ("n1 has a problem", "disk space is low")
+
+
 def test_a_whole_server_is_named_by_its_public_address() -> None:
-    (notice,) = find_node_problems([node(1, "disk space is low: 9 MB")], "https://home.example.org")
+    (notice,) = find_node_problems([node(1, "9 MB", codes={"9 MB": "disk-low"})], "https://home.example.org")
     assert notice.title == "home.example.org is low on disk space"

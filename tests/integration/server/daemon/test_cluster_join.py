@@ -63,6 +63,12 @@ async def open_tracker(
         await store.close()
 
 
+def reason_codes(tracker: PeerTracker) -> list[str]:
+    status = tracker.status()
+    assert status is not None
+    return list(status.reason_codes.values())
+
+
 async def test_clock_skew_is_reevaluated_on_each_heartbeat(tmp_path: Path) -> None:
     with run_servers(tmp_path / "servers", 1) as (server,):
         async with open_tracker(server, tmp_path) as (tracker, store):
@@ -72,6 +78,7 @@ async def test_clock_skew_is_reevaluated_on_each_heartbeat(tmp_path: Path) -> No
             for _ in range(2):
                 await publish_heartbeats(server, store, 2 * MAX_CLOCK_SKEW)
                 assert not tracker.is_clock_in_sync()
+                assert "clock" in reason_codes(tracker)
                 for _ in range(2):
                     with pytest.raises(StorageUnavailableError, match="behind the other nodes'"):
                         tracker.check_clock()
@@ -95,6 +102,7 @@ async def test_stored_heartbeat_is_waited_for_but_not_believed(tmp_path: Path, a
             assert tracker.live_nodes() == ["b", "here"]
             assert [node.name for node in tracker.node_states() if node.alive] == ["here"]
             assert "must match" not in str(tracker.status())
+            assert reason_codes(tracker) == ["node-down"]
             tracker.check_clock()
             now += LEASE_SECONDS + 1
             await kv.sync()

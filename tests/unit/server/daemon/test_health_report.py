@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
 from unibus.server.daemon.health_report import build_health, readiness_errors
 
 NOW = 1_800_000_000.0
@@ -51,6 +51,32 @@ def test_degraded_node_is_still_ready(overrides: dict[str, Any], expected: str) 
     assert report.status == "degraded"
     assert any(expected in reason for reason in report.reasons)
     assert readiness_errors(records=None, broker=report.broker) == []
+
+
+@pytest.mark.parametrize(
+    ("overrides", "code"),
+    [
+        ({"blobs": BlobStatus(stored_bytes=95, max_bytes=100)}, "blobs-nearly-full"),
+        ({"broker": {**HEALTHY_BROKER, "ready": False, "reason": "a certificate is damaged"}}, "broker-down"),
+        ({"broker": {**HEALTHY_BROKER, "stored_bytes": 95}}, "messages-nearly-full"),
+        ({"broker": {**HEALTHY_BROKER, "durable": False}}, "not-durable"),
+        ({"broker": {**HEALTHY_BROKER, "reasons": ["a"], "reason_codes": {"a": "disk-low", "b": "clock"}}}, "disk-low"),
+        ({"store": {**STORE, "durable": False}}, "not-durable"),
+        ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock"),
+        ({"store": {**STORE, "reasons": ["a"], "reason_codes": {"a": "data-damaged"}}}, "data-damaged"),
+        ({"nodes": {"nodes": [], "reasons": ["a"], "reason_codes": {"a": "node-down"}}}, "node-down"),
+        ({"tls": {"version": "TLSv1.3", "not_after": NOW}}, "certificate"),
+        ({"tls": {"version": "TLSv1.3", "not_after": None, "reasons": ["a"]}}, "certificate"),
+        ({"route_error": "a path that is not UTF-8: \udcff"}, "certificate"),
+        ({"damage": "a"}, "data-damaged"),
+        ({"low_space": "a"}, "disk-low"),
+        ({"closed": "a"}, None),
+    ],
+)
+def test_response_has_the_code_of_each_reason(overrides: dict[str, Any], code: str | None) -> None:
+    received = Health.model_validate_json(health_report(**overrides).model_dump_json())
+    (reason,) = received.reasons
+    assert received.reason_codes == ({reason: code} if code else {})
 
 
 def test_kv_durability_is_not_reported_while_broker_is_down() -> None:

@@ -25,17 +25,18 @@ from unibus.errors import UnibusError
 # The hours after the last backup in which the next is overdue. Without a backup user they end, because that one may
 # have been taken by hand.
 BACKUP_OVERDUE = range(26, 8 * 24)
-# What a node's reason means to its owner, by the first of these words that the reason contains.
+# What a node's reason means to its owner, by the reason's code.
 _CONDITIONS = {
-    "disk space": "is low on disk space",
-    "message storage is nearly full": "has almost no space left for messages",
-    "nearly full": "has almost no space left for files",
-    "the broker is down": "cannot deliver messages",
-    "power failure": "could lose messages in a power cut",
-    "time synchronization": "has the wrong time",
+    "disk-low": "is low on disk space",
+    "messages-nearly-full": "has almost no space left for messages",
+    "messages-unwritable": "cannot store messages",
+    "blobs-nearly-full": "has almost no space left for files",
+    "broker-down": "cannot deliver messages",
+    "not-durable": "could lose messages in a power cut",
+    "clock": "has the wrong time",
     "certificate": "has a problem with its certificate",
-    "damaged": "has damaged data",
-    "last seen": "has lost contact with another node",
+    "data-damaged": "has damaged data",
+    "node-down": "has lost contact with another node",
 }
 
 
@@ -136,7 +137,8 @@ def find_node_problems(nodes: list[NodeHealth], origin: str = "") -> list[Notice
             found[f"{name} does not respond"] = node.error.message if node.error else ""
         elif node.health.status != "ok":
             for reason in node.health.reasons or [node.health.status]:
-                condition = next((text for words, text in _CONDITIONS.items() if words in reason), "has a problem")
+                code = node.health.reason_codes.get(reason, "")
+                condition = _CONDITIONS.get(code, "has a problem")
                 title = f"{name} {condition}"
                 found[title] = f"{found[title]}; {reason}" if title in found else reason
     return [_to_notice(title, body) for title, body in found.items()]

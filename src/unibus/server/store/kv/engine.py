@@ -17,11 +17,11 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import retrieve_exception
-from unibus.model.api.health import StoreStatus
+from unibus.model.api.health import ReasonCode, StoreStatus
 from unibus.server.store.interface import Append, Entry, IndexTotal, LogCounts
 from unibus.server.store.kv.entry import node_key
 from unibus.server.store.kv.follower import AppliedEntry
-from unibus.server.store.kv.node import KvNode, StorageNats
+from unibus.server.store.kv.node import REPLICA_DAMAGED, KvNode, StorageNats
 from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.roster import LatestHeartbeat
 from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_appends, cluster_request
@@ -255,9 +255,10 @@ def build_status(
         moving: Whether replicas are still being added or removed.
     """
     reasons = [stale_reason] if stale_reason else []
+    codes: dict[str, ReasonCode] = {REPLICA_DAMAGED: "data-damaged"} if stale_reason == REPLICA_DAMAGED else {}
     if info is None:
         reasons += [] if stale_reason else ["the cluster's record bucket is not responding"]
-        return StoreStatus(engine="kv", durable=durable, quorum=False, reasons=reasons)
+        return StoreStatus(engine="kv", durable=durable, quorum=False, reasons=reasons, reason_codes=codes)
     replicas = info.config.num_replicas or 1
     cluster = info.cluster or ClusterInfo()
     peers = cluster.replicas or []
@@ -277,6 +278,7 @@ def build_status(
         lag=max(0, info.state.last_seq - applied),
         ha=min(replicas, node_count) >= MIN_HA_REPLICAS and not moving,
         reasons=reasons,
+        reason_codes=codes,
     )
 
 

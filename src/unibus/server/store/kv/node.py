@@ -42,7 +42,7 @@ _FEED_TIMEOUT = 0.05  # how long to wait for an acknowledged write on the feed b
 _QUORUM_TIMEOUT = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
 _CATCHING_UP = "it is fetching missed records"
 _NATS_UNREACHABLE = "its nats-server is unreachable"
-_DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
+REPLICA_DAMAGED = "this node's replica of the records is damaged: use another node until it has been rebuilt"
 
 
 class StorageNats(Protocol):
@@ -117,7 +117,7 @@ class KvNode:
     def stale_error(self) -> StorageUnavailableError | None:
         """Return the error that reads should raise, or None if the replica is current."""
         if self._needs_replay or self.nats_server.records_damaged:
-            return StorageUnavailableError(_DAMAGED)
+            return StorageUnavailableError(REPLICA_DAMAGED)
         return None if self.progress.is_current(self._now()) else _copy_error(self._error)
 
     def now(self) -> float:

@@ -211,7 +211,8 @@ class SqliteStore:
             journal_mode, synchronous = await self._writer.execute(_read_pragmas)
         except sqlite3.Error as error:
             raise self._health.record_error(error, writing=False) from error
-        return build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
+        status = build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
+        return status.model_copy(update={"reason_codes": self._health.reason_codes})
 
     async def close(self) -> None:
         if self._closing is None:

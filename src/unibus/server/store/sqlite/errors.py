@@ -6,6 +6,7 @@ The messages may reach clients, so they must never include a path, statement or 
 import sqlite3
 
 from unibus._errors import StorageUnavailableError
+from unibus.model.api.health import ReasonCode
 
 CLOSED = "the store is closed: the daemon is stopping, try again when it is back"
 
@@ -68,3 +69,8 @@ class SqliteHealth:
     def reasons(self) -> list[str]:
         """The known problems; empty if healthy."""
         return [reason for reason in (self._damage, self._write_error) if reason]
+
+    @property
+    def reason_codes(self) -> dict[str, ReasonCode]:
+        """The codes of `reasons`. A write error has no code."""
+        return {self._damage: "data-damaged"} if self._damage else {}

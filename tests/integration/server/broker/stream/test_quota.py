@@ -124,6 +124,7 @@ async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
         await store(harness, harness.member(OTHER_ROOM), OTHER_ROOM, 19 * MIB // 2)
         await harness.log.wait_for("limit exceeded", user=mallory.user, code="quota-exceeded")
         assert harness.broker.status().reasons == [QUOTA_EXCEEDED]
+        assert harness.broker.status().reason_codes[QUOTA_EXCEEDED] == "disk-low"
         await assert_over_quota(harness, mallory)
         async with harness.connect(bob) as bob_conn:
             assert "seq" in await bob_conn.publish()

@@ -105,6 +105,8 @@ async def test_damaged_file_is_reported(tmp_path: Path) -> None:
             await store.entries("log", 0, 1000)
         with pytest.raises(StorageUnavailableError, match="damaged"):
             await store.append(Append("log", 101, b"v"))
-        assert "damaged" in str((await store.status()).reasons)
+        status = await store.status()
+        assert "damaged" in str(status.reasons)
+        assert status.reason_codes == {status.reasons[0]: "data-damaged"}
     finally:
         await store.close()

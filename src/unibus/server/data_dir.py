@@ -1,7 +1,8 @@
 """The data directory: its layout, its lock and the bootstrap token.
 
 The lock is an flock, so it is released when the process dies. Acquiring it also recovers from a crash: temporary copies
-are deleted, an interrupted restore or conversion is completed or rolled back, and so is an unused migration.
+are deleted, an interrupted restore or conversion is completed or rolled back, and a SQLite schema migration is undone
+if the node never served with the new schema.
 """
 
 import asyncio
@@ -159,9 +160,11 @@ class DataDir:
             sync(self.path)
         for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):
             shutil.rmtree(self.path / name, ignore_errors=True)
-        # The release that migrated a store never served it, so the previous release can have it back.
+        # An undo link remains only if the node never served after a schema migration. Put back the copy from before
+        # the migration, so that the previous release can open the store.
         for link in self.path.glob(f"*{UNDO_SUFFIX}"):
-            # A sandboxed daemon must not get a command to move other files to it, so only the target's name counts.
+            # Use only the name of the link's target. Otherwise a sandboxed daemon could plant a link that makes a
+            # command outside the sandbox move any file into the data directory.
             if (copy := self.path / link.resolve().name).is_file():
                 for suffix in SIDECAR_SUFFIXES:
                     link.with_name(link.stem + suffix).unlink(missing_ok=True)
@@ -184,7 +187,7 @@ class DataDir:
     async def watch(self) -> None:
         """Poll until the directory disappears.
 
-        Writes to open files would still succeed and be acknowledged, although the data would be lost.
+        The node must then stop: writes to open files would still succeed and be acknowledged, but be lost.
 
         Raises:
             StorageUnavailableError: The directory was moved, replaced or deleted.
@@ -304,7 +307,7 @@ class DataDir:
 
 
 def commit_migrations(data_dir: Path) -> None:
-    """Make the stores' migrations final. Call this before acknowledging a write."""
+    """Make the SQLite schema migrations final, by deleting their undo links. Call this before acknowledging a write."""
     for link in data_dir.glob(f"*{UNDO_SUFFIX}"):
         link.unlink()
         sync(data_dir)
@@ -329,7 +332,8 @@ async def open_sqlite(
     store = await SqliteStore.open(data_dir / STORE_FILE)
     stack.push_async_callback(store.close)
     blobs_dir = data_dir / COMMITTED_BLOBS
-    if not blobs_dir.exists() and await store.last(DIRECTORY) is not None:  # it is created before the first record
+    # The blob directory is created before the first record, so a bus with records must have it.
+    if not blobs_dir.exists() and await store.last(DIRECTORY) is not None:
         raise StartupError(
             f"the blobs of this bus are not in {blobs_dir.parent}: mount their disk, or put them back; "
             f"if they are lost, create an empty directory {blobs_dir} to continue without them"

@@ -14,9 +14,9 @@ from unibus.crypto.age_keys import to_age_identity
 from unibus.errors import InvalidInputError
 
 BUS_DIRECTORY = "bus-{}"
-"""The directory of a whole server's backups, around the bus's id. Their key depends on that and on a recovery code."""
+"""The name of a whole server's backup directory. It holds the bus id, which is needed to derive the backups' key."""
 _BUS_DIRECTORY = re.compile(BUS_DIRECTORY.format(r"([\w-]{43})"))
-_RECOVERY_CODE = re.compile(rb"(?!\s*AGE-)[A-Za-z0-9\s-]+")  # or a mistyped one; a key has other characters
+_RECOVERY_CODE = re.compile(rb"(?!\s*AGE-)[A-Za-z0-9\s-]+")  # also matches a mistyped code, but no private key
 _MAX_CODE_BYTES = 200
 _HEADERS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 # age has one exit status for all errors, so only its message tells a damaged file from a wrong key or a full disk.
@@ -29,7 +29,7 @@ async def check_recipients(recipients: Sequence[str]) -> None:
 
 
 async def encrypt(source: Path | bytes, output: BinaryIO | int, recipients: Sequence[str]) -> None:
-    """Write `source` to `output`, encrypted to each recipient: an age or SSH public key, or a file that lists some.
+    """Write `source` to `output`, encrypted to each recipient: an age or SSH public key, or a file of such keys.
 
     Raises:
         InvalidInputError: age is not installed, or it failed.
@@ -41,10 +41,10 @@ async def encrypt(source: Path | bytes, output: BinaryIO | int, recipients: Sequ
 
 
 async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: Path) -> Path:
-    """Return a plain backup: `path` itself without `identity`, and otherwise its decryption, a new file in `directory`.
+    """Decrypt a backup to a new file in `directory`, and return that file. If `identity` is None, return `path`.
 
-    `identity` is a private key, a recovery code, or the file of either. The caller must remove `directory`, also after
-    an error.
+    `identity` is a private key, a recovery code, or a file that contains either. The caller must remove `directory`,
+    even after an error.
 
     Raises:
         InvalidInputError: `identity` is missing, needless or wrong, age is not installed, or its output is not written.
@@ -92,7 +92,7 @@ def is_bus_directory(path: Path) -> bool:
 
 def _find_recovery_code(identity: Path | bytes) -> str | None:
     if isinstance(identity, Path):
-        if not identity.is_file() or identity.stat().st_size > _MAX_CODE_BYTES:  # age reads a pipe
+        if not identity.is_file() or identity.stat().st_size > _MAX_CODE_BYTES:  # a pipe is left for age to read
             return None
         identity = identity.read_bytes()
     return identity.decode() if _RECOVERY_CODE.fullmatch(identity) else None

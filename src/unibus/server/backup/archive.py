@@ -74,7 +74,7 @@ class ArchiveReader:
         return self._hasher.digest()
 
     def extract_manifest(self, path: Path) -> None:
-        """Write the first member to the new file `path`."""
+        """Write the manifest, which is the archive's first member, to the new file `path`."""
         size = read_size(self._read_exactly(TAR_BLOCK_BYTES), MANIFEST)
         with path.open("xb") as file:
             for block in self._read_contents(size):

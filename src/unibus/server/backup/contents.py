@@ -29,7 +29,8 @@ class BusContents:
     Attributes:
         directory: Holds the manifest and the snapshots of messages and records.
         blobs: Lists the blobs, each with a function that reads it.
-        backup: The user who signed, and the signature of a backup. None for a stopped node, which has lost nothing.
+        backup: A backup's signer and signature. None if the contents come from a stopped node, so that no later writes
+            are missing.
     """
 
     directory: Path

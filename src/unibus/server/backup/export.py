@@ -61,7 +61,13 @@ class PreparedBackup:
 
 @dataclass(frozen=True, slots=True)
 class ScanResult:
-    """The result of checking a node. `size` is that of its backup in bytes; `message_loss` is also in `damage`."""
+    """The result of checking a node's stored data.
+
+    Attributes:
+        size: The size of the backup in bytes, without its signature.
+        damage: Every damaged item, including `message_loss`.
+        message_loss: Describes lost messages, if there are any.
+    """
 
     size: int
     damage: list[Damage]
@@ -118,7 +124,7 @@ class BackupService:
 
         Raises:
             DataDamagedError: The backup would be incomplete or could not be restored.
-            UnibusError: As `reserve` and `scan`.
+            UnibusError: Any error that `reserve` or `scan` raises.
         """
         async with self.reserve(actor, "backup"):
             async with self._messages.verified_leaders(allow_message_loss=allow_message_loss):
@@ -148,7 +154,7 @@ class BackupService:
         async with self._lock:
             try:
                 await asyncio.to_thread(self._check_space)
-                # A damaged database may reject the entry. Exports must be audited; verification may go on.
+                # A damaged database may reject the audit entry. A backup must be audited, but verification may go on.
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
                     await self._audit.record(action, actor=actor)
                 yield
@@ -180,7 +186,7 @@ class BackupService:
 
         Raises:
             NotFoundError: The bus has not been created yet.
-            NodeOutdatedError: The level of a log is too high for this node.
+            NodeOutdatedError: The protocol level of a log is too high for this node.
             StorageUnavailableError: The copies cannot be written.
         """
         bus = self._cache.directory.bus
@@ -256,7 +262,7 @@ class BackupService:
                 yield member_header(part.name, part.size)
                 async for block in self._read_member(actor, path, part.size, expected_digest):
                     yield block
-        # Before the trailer: once the client has the last byte it may disconnect, which would cancel this.
+        # Report completion before the trailer: a client that has the last byte may disconnect and cancel this task.
         await asyncio.to_thread(self._on_complete, self._clock())
         yield TAR_TRAILER
 
@@ -280,7 +286,11 @@ class BackupService:
 
 
 async def run_cancellable(function: Callable[[ProgressHandler], T], progress: ProgressHandler) -> T:
-    """Run `function` in a thread. If cancelled, stop it at its next progress report, before its files are deleted."""
+    """Run `function` in a thread.
+
+    On cancellation, stop the thread at its next progress report and wait for it to end, so that the caller can safely
+    delete the files that the thread uses.
+    """
     cancelled = threading.Event()
 
     def report(stage: str, done: int, total: int | None) -> None:

@@ -1,9 +1,11 @@
 """Imports a bus into empty stores. Restoring a node, converting one to KV and filling a cluster all use this.
 
-The migration log records the start, which stops all nodes from serving, and the bus's first record is stored, so only
-one concurrent import or bus creation can win. Blobs, messages and the remaining records follow, skipping what an
-interrupted attempt has stored. After a comparison with the source, another log entry completes the import. An existing
-bus is never modified.
+1. An entry in the migration log records the start, which stops all nodes from serving.
+2. The bus's first record is stored, so that only one concurrent import or bus creation can succeed.
+3. Blobs, messages and the remaining records are copied, skipping what an interrupted attempt has stored.
+4. The records are compared with the source, and a second entry in the migration log completes the import.
+
+An existing bus is never modified.
 """
 
 import asyncio
@@ -117,10 +119,10 @@ async def check_import(contents: BusContents, target: ImportTarget, now: float) 
 async def import_bus(
     contents: BusContents, target: ImportTarget, clock: Callable[[], float], progress: ProgressHandler
 ) -> None:
-    """Import `contents`, or resume an interrupted import of them. Does nothing if one has finished.
+    """Import `contents`, or resume an interrupted import. Do nothing if the import has already finished.
 
     Raises:
-        UnibusError: As `check_import`.
+        UnibusError: Any error that `check_import` raises.
         StorageUnavailableError: A store failed, or another node is importing. The call can be repeated.
         BrokerUnavailableError: nats-server does not respond. The call can be repeated.
         OSError: A file cannot be read or written.
@@ -143,7 +145,7 @@ async def import_bus(
 
 
 async def _claim_target(contents: BusContents, target: ImportTarget, now: int) -> tuple[int, MigrationEntry]:
-    """Claim the target, and return the position and contents of the log entry that says so."""
+    """Claim the target, and return the position and contents of the migration log's `started` entry."""
     store = target.store
     header = contents.manifest.header()
     source = await asyncio.to_thread(contents.manifest.digest)
@@ -157,7 +159,7 @@ async def _claim_target(contents: BusContents, target: ImportTarget, now: int) -
         raise StorageUnavailableError(f"node {entry.node} is importing: wait for it, or restart it with --import")
     with read_snapshot(contents.records, checked=True) as snapshot:
         _, genesis, _ = next(snapshot.entries(DIRECTORY))
-        index_entries = index_by_log(snapshot)[DIRECTORY]  # there may be no later record to bring them
+        index_entries = index_by_log(snapshot)[DIRECTORY]  # written now, because this record may be the only one
     try:
         await store.append(Append(DIRECTORY, 1, genesis, {}, index_entries))
     except PositionConflictError as error:

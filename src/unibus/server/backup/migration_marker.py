@@ -1,6 +1,6 @@
 """The marker file that stops a daemon from starting in a data directory whose bus was migrated.
 
-It is synced to disk before any data leaves the directory, so a crash cannot leave two live copies of the bus. A
+The marker is synced to disk before the migrated copy is put in place, so a crash cannot leave two live copies. A
 directory that was converted to the KV store in place has a marker of the same format under another name.
 """
 

@@ -1,7 +1,7 @@
 """The source side of a migration: read and verify the bus of a stopped daemon, and export it to a file.
 
-Snapshots go to a temporary directory. The only lasting change is the migration marker, which is written before any data
-leaves the directory, so that two copies of the bus never run at once.
+Snapshots go to a temporary directory. The only lasting change is the migration marker, which is written before the
+export gets its final name, so that two copies of the bus never run at once.
 """
 
 import asyncio
@@ -225,7 +225,7 @@ async def read_source(
     progress: ProgressHandler,
     messages: MessageExporter | None = None,
 ) -> AsyncIterator[BusContents]:
-    """Snapshot and verify the bus in a locked directory. Pass `messages` if an external server has them."""
+    """Snapshot and verify the bus in a locked directory. Pass `messages` if they are in an external nats-server."""
     async with AsyncExitStack() as stack:
         work_dir = data_dir / MIGRATION_DIR
         work_dir.mkdir(mode=0o700)
@@ -244,7 +244,8 @@ async def read_source(
             store, blobs = await _open_kv(data_dir, temporary, stack, clock)
         else:
             store, blobs = await open_sqlite(data_dir, stack, damage)
-        _, blob_list = await blobs.scan()  # skips blobs with damaged metadata, which must not be left behind unnoticed
+        # The scan skips blobs with damaged metadata. Refuse to migrate rather than leave those blobs behind unnoticed.
+        _, blob_list = await blobs.scan()
         if damage.summary:
             raise StartupError(f"{data_dir} has damaged blobs: start its daemon and run `unibus verify`")
         first = await store.entries(DIRECTORY, 0, 1)
@@ -253,7 +254,7 @@ async def read_source(
                 f"the bus in {data_dir} has no users yet: "
                 "start a KV node on an empty directory and run `unibus init HANDLE`"
             )
-        marker = read_marker(data_dir)  # no daemon has run since it was written
+        marker = read_marker(data_dir)  # an earlier attempt's time still holds, because no daemon has run since
         header = BackupHeader(bus=b64u(digest(first[0].value)), at=marker.at if marker else int(clock()), node="")
         manifest = Manifest(work_dir / MANIFEST)
 
@@ -275,7 +276,7 @@ async def read_source(
 async def _open_kv(
     data_dir: Path, temporary: TemporaryNats, stack: AsyncExitStack, clock: Callable[[], float]
 ) -> tuple[Store, BlobStore]:
-    """Open a single node's KV store, and wait for its local replica to catch up with the server."""
+    """Open a single node's KV store, and wait for its local replica to catch up with nats-server."""
     store = await KvStore.open(
         data_dir / REPLICA_FILE,
         temporary,
@@ -287,7 +288,8 @@ async def _open_kv(
     )
 
     async def close() -> None:
-        with contextlib.suppress(StorageUnavailableError, BrokerUnavailableError):  # it is then listed as offline
+        # If leaving fails, this temporary node's heartbeat stays in the store, and the node is listed as offline.
+        with contextlib.suppress(StorageUnavailableError, BrokerUnavailableError):
             await store.leave()
 
     stack.push_async_callback(close)

@@ -21,7 +21,7 @@ from unibus.server.store.sqlite.snapshot import SnapshotReader
 MAX_CONCURRENT_LOGS = 32
 """Logs are copied concurrently because each write waits for a quorum to sync."""
 RenameLog = Callable[[str], str | None]
-"""`target_log_name` for one import."""
+"""Returns a source log's name in the target store, or None if the log is not imported."""
 
 
 def target_log_name(log: str, bus: str, reserved_prefix: str | None) -> str | None:
@@ -68,7 +68,8 @@ async def copy_records(
                 # Nothing reads the index during an import, so write its final state with the last entry.
                 batch.append(Append(name, position, value, attachments, index_entries[log] if is_last else {}))
             if batch and (is_last or len(batch) == batch_size):
-                with contextlib.suppress(PositionConflictError):  # an earlier attempt's write; the comparison checks
+                # An earlier attempt may have written these entries. `compare_snapshots` checks their contents later.
+                with contextlib.suppress(PositionConflictError):
                     await store.append(*batch)
                 batch = []
             progress()

@@ -42,7 +42,7 @@ class VerifiedState:
 
     Attributes:
         epochs: The number of epochs in each room.
-        room_bytes: What each room's log adds to the users' totals.
+        room_bytes: The bytes of records and sealed keys in each room's log, which count against the users' quotas.
         latest_audit_time: The latest Unix time in the audit logs, by the clock that checked signed requests.
     """
 
@@ -74,7 +74,7 @@ def verify(
 
     Raises:
         BackupInvalidError: The copy is unreadable or does not belong to the manifest.
-        UpgradeRequiredError: The copy's schema or the level of a log is too high for this version.
+        UpgradeRequiredError: The copy's schema or the protocol level of a log is too high for this version.
     """
     total = sum(head.sequence for head in manifest.heads())
     counter = count(1)
@@ -119,7 +119,8 @@ def verify_records(
     if (missing := next(expected_heads, None)) is not None:
         raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
     index_entries = {name: value for name, value in snapshot.index_entries() if is_known_index_key(name)}
-    usage = usage_by_room(snapshot.index_entries())  # it may be too low, but a higher one would lock a user out
+    # The indexed quota usage may be below the records' real size, but not above it, which could lock a user out.
+    usage = usage_by_room(snapshot.index_entries())
     if not verified.damaged_logs and (index_entries != verified.index_entries or usage - verified.room_bytes):
         on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified

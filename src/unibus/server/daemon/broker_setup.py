@@ -62,7 +62,7 @@ def _external_options(options: Options) -> ExternalOptions | None:
 def nats_endpoint(options: Options, broker: Broker) -> NatsEndpoint:
     """Return the NATS endpoint to advertise to clients."""
     if (url := options.nats_url) is not None:
-        # A loopback server is on this node's host, so clients use the host name of their HTTP request.
+        # A nats-server on loopback is on this node's host, so clients use the host name of their HTTP request.
         host, port = options.nats_advertise or (None if url.is_local else url.host, url.port)
         return NatsEndpoint(host, port, tls=url.secure, relay=options.nats_relay)
     host, port = options.nats_advertise or (None, broker.client_port)
@@ -90,7 +90,7 @@ class BrokerAuditor:
     def on_delivery_rejected(self, user: str, room: str | None, error: UnibusError) -> None:
         """Record a rejected delivery request."""
         if http_status(error) >= 500:
-            return  # a server failure, not a rejection
+            return  # a failure of the node, not a rejection
         if self._mode == "enforce":
             self._record_rejection("bus.deliver", error, user, room, None)
         else:  # without enforcement, anyone can claim any identity

@@ -15,9 +15,9 @@ _POLL_INTERVAL = 0.01
 
 
 class ChildDaemon:
-    """Starts a daemon that appends its output to `log_path`. The kernel kills it when the calling thread exits.
+    """Starts a daemon that appends its output to `log_path`. The daemon dies when the calling thread exits.
 
-    It inherits no environment variables, which could hold another daemon's settings. `name` appears in errors.
+    The daemon inherits no environment variables, which could hold another daemon's settings. `name` appears in errors.
     """
 
     def __init__(
@@ -43,7 +43,11 @@ class ChildDaemon:
             raise StartupError(f"{self._name} exited with status {status}: {last_line}")
 
     def wait_listening(self) -> str:
-        """Block until the daemon listens, and return its HTTP address as `host:port`. Raises as `check_running`."""
+        """Block until the daemon listens, and return its HTTP address as `host:port`.
+
+        Raises:
+            StartupError: The daemon has exited.
+        """
         while True:
             for line in self._read_log():
                 match line.split():

@@ -1,7 +1,8 @@
 """Tracks a node's peers and decides when it may start serving.
 
 A node serves once its replica of the records is proven current, its name is unique, and its settings match those of its
-peers. Otherwise it only serves health checks. It must never create a new bus because it cannot see the existing one.
+peers. Until then, the node serves only health checks, so that it cannot mistake an unreachable bus for an empty one and
+create a second bus.
 """
 
 import asyncio
@@ -33,9 +34,9 @@ from unibus.server.services.limits.reserve import Space, SpaceReserve
 from unibus.server.store.kv.engine import KvStore
 
 OBSERVATION_SECONDS = 2.5
-"""Long enough for another node with the same name to send two heartbeats."""
+"""How long a joining node looks for conflicts: enough for another node with the same name to send two heartbeats."""
 OBSERVATION_POLLS = 20
-"""Poll often, because two nodes with one name overwrite each other's heartbeat within a second."""
+"""Polls during the observation. They are frequent, because two nodes with one name overwrite each other's heartbeat."""
 MAX_HEALTHY_SKEW = 5.0
 """Seconds of clock skew above which `/healthz` reports it."""
 RETRY_INTERVAL = 1.0
@@ -86,10 +87,11 @@ class PeerTracker:
         return heartbeat.encode()
 
     def _peer_space(self) -> tuple[list[Space], int]:
+        """Return the disk space of the other live nodes, and how many nodes may be full before writes must stop."""
         others = [node for node in self.node_states() if node.name != self._name]
         live = [node.heartbeat for node in others if node.alive and node.heartbeat]
         spaces = [Space(*node.space, node.disk_size) for node in live if node.space]
-        # Records need a majority of their replicas. Nodes that are down use up the minority that may be full.
+        # Records need a majority of their replicas. Each node that is down means that one fewer may be full.
         return spaces, (self._replicas - 1) // 2 - len(others) + len(live)
 
     def node_states(self) -> list[PeerState]:

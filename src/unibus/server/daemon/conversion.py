@@ -76,13 +76,13 @@ async def convert(
 
     Args:
         path: The data directory of a stopped daemon.
-        nats_url: The external server that will store the bus, or None for the embedded one.
+        nats_url: The external nats-server that will store the bus, or None for the embedded one.
         nats_server: The binary to run, or None for the installed one.
         progress: Called as the conversion advances.
         dry_run: Only verify the source and check the target.
 
     Raises:
-        StartupError: The directory cannot be converted, or the external server cannot be used.
+        StartupError: The directory cannot be converted, or the external nats-server cannot be used.
         ConstraintError: The target has other data or is too small.
     """
     check_has_bus(path)
@@ -113,7 +113,8 @@ async def convert(
                     totals = count_totals(contents.manifest)
                     stage = await check_import(contents, target, time.time())
                     if not dry_run:
-                        if nats_url is not None:  # the staging directory is discarded after a crash, but not the server
+                        # After a crash the staging directory is discarded, but an external nats-server keeps its copy.
+                        if nats_url is not None:
                             mark_source(path, contents, destination, done=False)
                         with translate_disk_errors(path):
                             await import_bus(contents, target, time.time, progress)
@@ -168,7 +169,7 @@ def _check_convertible(path: Path, *, external: bool) -> None:
 
 
 async def _get_external_messages(path: Path, node: Node) -> MessageExporter | None:
-    """Return the external server's messages if the bus already keeps them there, or None if they are in `path`."""
+    """Return the bus's messages if they are already in the external nats-server, or None if they are in `path`."""
     state = await node.broker.messages.state()
     if state.numbering.end(state.last) == 0 and (path / MESSAGES_DIR).exists():
         return None

@@ -137,8 +137,8 @@ def build_health(
 ) -> Health:
     """Combine the components' statuses into the `/healthz` report.
 
-    `uptime` is in seconds and `now` in Unix seconds. `tls` is None without TLS, and `nodes` on a single node. `closed`
-    explains why signed requests are rejected during a migration or after a restore.
+    `uptime` is in seconds and `now` in Unix seconds. `tls` is None without TLS, and `nodes` is None with SQLite.
+    `closed` explains why signed requests are rejected during a migration or after a restore.
     """
     cluster = broker.cluster
     expiries = (tls.not_after if tls else None, broker.tls_not_after)

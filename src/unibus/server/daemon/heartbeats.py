@@ -17,7 +17,7 @@ from unibus.model.api.health import NodeStatus
 HEARTBEAT_TIMEOUT = 5.0
 """Seconds without a heartbeat after which a node counts as down."""
 PROTOCOL = 1
-"""The revision of what nodes exchange. Nodes with different revisions run together, down to each `min_protocol`."""
+"""The revision of the messages between nodes. A node can join only if this is at least every peer's `min_protocol`."""
 
 
 class SharedSettings(BaseModel):
@@ -34,10 +34,14 @@ class SharedSettings(BaseModel):
 class Heartbeat(BaseModel):
     """A node's heartbeat.
 
-    `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
-    `receiving_from` lists the nodes whose route to it works, or is None if it cannot tell.
-    `min_protocol` is the lowest `protocol` that it can work with.
-    `space` is the free and the reserved bytes of its fullest disk.
+    Attributes:
+        instance: A random id for the daemon's process.
+        min_protocol: The lowest `protocol` that the node can work with.
+        url: The node's public URL.
+        now: The node's clock, in Unix seconds.
+        receiving_from: The peers whose route to the node works, or None if the node cannot tell.
+        space: The free and the reserved bytes of the node's fullest disk.
+        disk_size: The size of the node's fullest disk, in bytes.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -66,9 +70,9 @@ class PeerState:
     Attributes:
         name: The node's name.
         age: Seconds since the heartbeat.
-        heartbeat: Its contents, or None if it could not be parsed.
-        clock_offset: Seconds by which the node's clock was ahead of the one that timed its arrival.
-        received: False if the heartbeat was only found in the store, so that `age` depends on a server's clock.
+        heartbeat: The heartbeat's contents, or None if they could not be parsed.
+        clock_offset: Seconds by which the node's clock was ahead of the clock that timestamped the heartbeat.
+        received: False if the heartbeat was only found in the store, so that `age` depends on a nats-server's clock.
     """
 
     name: str
@@ -102,8 +106,8 @@ def clock_skew(states: Sequence[PeerState], own_name: str) -> float:
 def find_name_conflict(states: Sequence[PeerState], own_name: str, instance: str) -> str | None:
     """Return an error message if another process uses this node's name.
 
-    Only the newest heartbeat per name is kept. If it is from another instance although this one is sending too,
-    that instance is running.
+    Only the newest heartbeat per name is kept. This process keeps sending heartbeats, so a newer heartbeat from
+    another process shows that the other process is still running.
     """
     for node in states:
         if node.name == own_name and node.heartbeat is not None and node.heartbeat.instance != instance:

@@ -1,4 +1,4 @@
-"""Wires a node's services into its HTTP server."""
+"""Wires a node's services into its HTTP listener."""
 
 import errno
 import secrets
@@ -59,7 +59,7 @@ async def serve(
         *admin.routes,
     ]
     routes = [create_route(operation, api) for operation in with_openapi(operations, __version__)]
-    if prefix := base_path(state.options.public_url):  # for proxies that do not strip it
+    if prefix := base_path(state.options.public_url):  # for proxies that do not strip the path prefix
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
         routes.append(status.status_redirect(prefix))
     errors = error_middleware(

@@ -72,7 +72,7 @@ def command(**values: object) -> None:
     except UnibusError as error:
         notifier.notify(STATUS=error.message)
         _print_error(error.message)
-        # The systemd units do not restart the daemon after this status, or after click's 2.
+        # The systemd units do not restart the daemon after EX_CONFIG, or after click's status 2 for a usage error.
         sys.exit(os.EX_CONFIG if isinstance(error, ConfigurationError | UpgradeRequiredError) else 1)
 
 
@@ -140,7 +140,7 @@ async def run(options: Options, notifier: SystemdNotifier) -> int:
 async def _serve(options: Options, reload_requested: asyncio.Event, notifier: SystemdNotifier) -> int:
     """Run a node until it is cancelled, or return the exit status when it fails."""
     async with open_node(options) as node:
-        # A KV node cannot tell yet whether there are users. It logs that after joining.
+        # A KV node cannot tell yet whether there are users. If there are none, the node logs a hint after joining.
         initialized = node.state.initialized or options.store == "kv"
         _print_lines(
             banner(options, node.http_port, node.broker.client_port, initialized=initialized, program=_cli_command())
@@ -190,7 +190,7 @@ async def _reissue_certificate(options: Options, reload_requested: asyncio.Event
 
 
 class _StatusReporter:
-    """Keeps the node's health in the service manager's status line. Reading that needs no URL or certificate."""
+    """Keeps the node's health in the service manager's status line, which is readable without a URL or certificate."""
 
     def __init__(self, node: Node, notifier: SystemdNotifier) -> None:
         self._node = node
@@ -212,7 +212,7 @@ class _StatusReporter:
 
 
 def status_line(addresses: str, broker: BrokerStatus, problems: Sequence[str] = ()) -> str:
-    """Return the status line for the service manager. Each problem follows a semicolon; the installer reads it."""
+    """Return the status line for the service manager. The installer expects a semicolon before each problem."""
     problems = problems if broker.ready else [f"the broker is down: {broker.reason}"]
     return "; ".join([f"{addresses}, bus-auth {broker.auth}", *problems])
 

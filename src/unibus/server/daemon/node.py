@@ -1,6 +1,6 @@
-"""Assembles a node from its state, broker, services and HTTP server. The end-to-end tests run it too.
+"""Assembles a node from its state, broker, services and HTTP listener, for the daemon and the end-to-end tests.
 
-The inner parts are started first and stopped last, so that no part is used before it is ready.
+Each part starts after the parts that it uses and stops before them, so that no part is used before it is ready.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ from unibus.server.store.kv.engine import KvStore
 log = structlog.get_logger("unibus.node")
 
 DRAIN_SECONDS = 1.5
-"""How long a cluster node keeps serving after a stop request: enough for one more heartbeat."""
+"""How long a cluster node keeps serving after a stop request: enough to announce the stop in one more heartbeat."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +154,8 @@ def _start_maintenance(
     """Start the periodic jobs that every node runs."""
 
     async def repair_audit_time() -> None:
-        # A single node has no other clock to compare its own with, and records each backup itself.
+        # A single node has no other clock to compare its own with. It also needs no correction, because each backup
+        # appends a new entry to its audit log.
         if state.options.cluster is not None and state.peers.is_clock_in_sync():
             await state.audit.record_clock_correction()
 

@@ -36,7 +36,7 @@ class Liveness:
 
 
 class SystemdNotifier:
-    """Sends notifications to the service manager, or does nothing if `environment` names none."""
+    """Sends notifications to the service manager, or does nothing if `environment` has no `NOTIFY_SOCKET`."""
 
     def __init__(self, environment: Mapping[str, str], pid: int) -> None:
         self._address = socket_address(environment.get("NOTIFY_SOCKET", ""))

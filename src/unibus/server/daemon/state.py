@@ -65,7 +65,7 @@ class NodeState:
         """Load the state at startup and check the options against it.
 
         Raises:
-            StartupError: An operator key belongs to a user, or the directory's level is too high.
+            StartupError: An operator key belongs to a user, or the directory's protocol level is too high.
             StorageUnavailableError: The store cannot be read.
         """
         await self.reload()

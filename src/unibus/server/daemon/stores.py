@@ -1,4 +1,4 @@
-"""Opens the record and blob stores: SQLite and files on a single node, JetStream in a cluster.
+"""Opens the record and blob stores: SQLite and files, or JetStream with `--store kv`, which a cluster requires.
 
 One kind of store must never be opened on the other's data: the bus would look empty and could be created again.
 """
@@ -36,7 +36,7 @@ from unibus.server.store.interface import Store
 from unibus.server.store.kv.engine import KvStore
 
 _DEPENDENT_PATHS = (Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
-"""Created after the SQLite store, so they exist without it only if it was lost."""
+"""Paths that are created after the SQLite store. If any of them exists without the store, the store was lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +93,8 @@ def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bo
     """Check that `data_dir` is empty or matches the store type and topology.
 
     Raises:
-        ConfigurationError: It does not, or its bus has been migrated.
-        StartupError: Its messages are missing. Their disk may yet be mounted.
+        ConfigurationError: The directory does not match, or its bus has been migrated.
+        StartupError: The messages are missing. A later start may succeed, once their disk is mounted.
     """
     check_not_migrated(data_dir)
     converted = read_marker(data_dir, CONVERSION_MARKER_FILE)

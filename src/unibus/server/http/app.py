@@ -16,7 +16,7 @@ def create_app(routes: Iterable[web.RouteDef], errors: Middleware, nonces: Serve
 
     Args:
         routes: The routes to serve.
-        errors: The outermost middleware; see `problems.error_middleware`.
+        errors: The middleware that converts errors to responses; see `problems.error_middleware`.
         nonces: Source of the server nonce that every response carries.
     """
     app = web.Application(middlewares=[errors, _expect_middleware])

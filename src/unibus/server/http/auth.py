@@ -77,7 +77,10 @@ class BusState(Protocol):
 
     @property
     def migration_cutoff(self) -> int:
-        """The same after a migration. It exempts requests with a server nonce, which the source cannot have seen."""
+        """The Unix time up to which signatures are rejected after a migration, which also loses the used nonces.
+
+        Requests with a server nonce are exempt, because the source node cannot have accepted them.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,10 +149,10 @@ class Authenticator:
             SignatureInvalidError: The signature or the content digest is wrong.
             SignatureStaleError: The timestamp is outside the window.
             WrongBusError: The request was signed for another bus.
-            UnknownUserError: The signer is not an active user.
+            UnknownUserError: The signer is not an active device.
             NonceUnknownError: The server nonce has expired.
             NonceReplayedError: The request was already used.
-            RateLimitedError: The user exceeded a limit.
+            RateLimitedError: The device exceeded a limit.
         """
         signed = await self._authenticate_signer(request)
         body = await self._read_signed_body(request, limit, signed) if signed.digest is not None else b""
@@ -204,9 +207,9 @@ class Authenticator:
         signed = self._verify_signature(request, digest_in_url=digest_in_url)
         device = DeviceId(signed.signer)
         if self._user_of(device) is None:
-            await self._claims.catch_up()  # another node may have just added it
+            await self._claims.catch_up()  # another node may have just added the device
         user = self.require_active(device)
-        self._limiter.charge_device(signed.signer)  # after verification, so that nobody can use up another user's rate
+        self._limiter.charge_device(signed.signer)  # after verification, so that nobody else can use up a device's rate
         ACTOR.set(user)
         mark_authenticated(request)
         return signed

@@ -27,7 +27,7 @@ _MAX_ADDRESS_LENGTH = 64
 
 @dataclass(frozen=True, slots=True)
 class TrustedProxies:
-    """The networks whose forwarded headers are believed."""
+    """The networks whose forwarded headers are trusted."""
 
     networks: tuple[IPv4Network | IPv6Network, ...] = ()
 

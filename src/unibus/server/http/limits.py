@@ -1,4 +1,4 @@
-"""Size, rate and time limits of the HTTP server.
+"""Size, rate and time limits of the daemon's HTTP listener.
 
 Rates and the connection limit depend on the workload. Clients rely on the default sizes and timeouts, which are part of
 the protocol.
@@ -13,7 +13,7 @@ BURST_SECONDS = 10
 BODY_TIMEOUT = 30.0
 """Seconds allowed for reading a body. Blob parts get more, depending on their size."""
 MAX_IN_FLIGHT_BYTES = 64 * 2**20
-"""Total size of one user's incomplete request bodies, excluding blob parts."""
+"""Total size of one device's incomplete request bodies, excluding blob parts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,4 +29,4 @@ class HttpLimits(ConnectionLimits):
     append_burst: int = 2000
     rate_per_address: int = 500  # loopback is exempt, unless a trusted proxy forwarded the request
     penalty_cost: int = 10  # a failed authentication or a TLS handshake counts as this many requests
-    max_buckets: int = 100_000  # users, and addresses, that are tracked; under 20 MB
+    max_buckets: int = 100_000  # how many devices or addresses each rate limit tracks; under 20 MB

@@ -31,7 +31,7 @@ class ListenerOptions:
     Attributes:
         limits: Size, time and connection limits.
         charge_address: Counts a handshake or an invalid request against an address's rate limit; raises if exceeded.
-        tls: The server's TLS context, or None for plain HTTP.
+        tls: The listener's TLS context, or None for plain HTTP.
         draining: While this returns True, each connection is closed after its next response.
         clock: Monotonic time in seconds.
         connection_key: Maps an address to the group whose connection limit it shares.
@@ -79,7 +79,7 @@ class HttpConnection(http_listener.Connection):
         self._input_left = math.inf
 
     def admit(self, peer: str | None) -> Admission:
-        """Count the connection, and its TLS handshake against the address's rate limit."""
+        """Charge a TLS handshake to the address's rate limit, then apply the connection limits."""
         if self._options.tls is not None:
             try:
                 self._options.charge_address(peer)
@@ -125,7 +125,7 @@ class HttpConnection(http_listener.Connection):
         """
         self._discard_input = True
         if exc is not None:
-            exc.__traceback__ = None  # it holds the input in a reference cycle
+            exc.__traceback__ = None  # the traceback holds the input in a reference cycle
         if request.writer.output_size > 0 or isinstance(exc, ConnectionError):
             raise ConnectionAbortedError
         response = self._reject(request, status, exc)
@@ -149,7 +149,7 @@ class HttpConnection(http_listener.Connection):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send the response, as a problem if aiohttp raised it."""
+        """Send the response. An HTTP error that aiohttp raised is first converted to problem details."""
         if isinstance(resp, web.HTTPError):
             resp = self.handle_error(request, resp.status, resp)
         if self._options.draining():

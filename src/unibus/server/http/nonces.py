@@ -4,8 +4,8 @@ A request with a server nonce is accepted only by the process that issued the no
 requests made with it (their *claims*). Replays therefore fail even after a restart or on another node, without any disk
 write. A server nonce must become invalid before its claims are forgotten.
 
-Storing each nonce would make every signed read a write, which is slow and fails on a full disk. That remains the
-fallback, because a load balancer may choose another node.
+Storing each request's nonce would make every signed read a write, which is slow and fails on a full disk. Stored nonces
+remain the fallback, because a load balancer may send a request to a node that did not issue the server nonce.
 """
 
 from collections.abc import Callable
@@ -75,7 +75,7 @@ class ServerNonces:
         if key in claims:
             return False
         claims.add(key)
-        self._claim_count += 1  # counts both nonces, so that the older one's claims are bounded too
+        self._claim_count += 1  # includes claims under the previous server nonce, so that those are bounded too
         if self._claim_count >= self._max_claims:
             self._rotate()
         return True

@@ -109,11 +109,11 @@ class Operation:
     """One HTTP method on one path.
 
     Attributes:
-        responses: The first one's status is sent if the handler returns a model or None.
+        responses: The regular responses. The first one's status is sent if the handler returns a model or None.
         request_body: The body's model or media type. A media type means that the body is streamed, so the handler
             must call `authenticate_stream` itself.
         max_body: The limit on `request_body` in bytes; None for `HttpLimits.record_body`.
-        appends: Whether it stores something permanently, and so counts against the device's rate limit for that.
+        appends: Whether the operation stores something permanently, and so counts against the rate limit on appends.
         errors: Errors beyond those implied by `auth` and `request_body`.
         allow_head: Whether the handler also serves HEAD.
         long_running: Whether the duration depends on data size, so that only individual blocks time out.

@@ -90,7 +90,7 @@ def error_middleware(
     """Create the middleware that converts errors to responses.
 
     Args:
-        log: Receives server errors.
+        log: Receives errors with a 5xx status.
         new_incident_id: Generates the id for an unexpected error.
         *observers: Called in order before a request and in reverse order after it, even if one rejects it.
         clock: Returns monotonic seconds.
@@ -137,7 +137,7 @@ def error_middleware(
 
 
 class _FailureLog:
-    """Logs server errors at a limited rate."""
+    """Logs errors with a 5xx status at a limited rate."""
 
     def __init__(self, log: structlog.stdlib.BoundLogger, new_incident_id: Callable[[], str]) -> None:
         self._log = log

@@ -1,7 +1,7 @@
 """Range requests (RFC 9110 section 14).
 
 Only a single byte range is supported. Other Range headers are ignored, as the RFC allows, because many or overlapping
-ranges can overload a server.
+ranges can overload the daemon.
 """
 
 import re

@@ -1,7 +1,7 @@
-"""Rate limits per user and per IP address. Each of a user's devices has the user's limits to itself.
+"""Rate limits per device and per IP address. The `per_user` settings apply to each of a user's devices separately.
 
 Behind a trusted proxy the address is the client's (see `forwarding`). Loopback clients that connect directly are
-limited only per user.
+limited only per device.
 """
 
 import math

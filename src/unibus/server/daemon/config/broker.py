@@ -1,6 +1,6 @@
 """Validates the NATS flags, for an embedded or an external nats-server.
 
-With an external server, flags for the embedded one are rejected rather than ignored.
+With an external nats-server, flags for the embedded one are rejected rather than ignored.
 """
 
 import re
@@ -41,7 +41,7 @@ class NatsUrl:
 
 @dataclass(frozen=True, slots=True)
 class NatsLimits:
-    """Limits of the embedded server. `store` is in bytes; None allows most of the disk."""
+    """Limits of the embedded nats-server. `store` is in bytes; None allows most of the disk."""
 
     connections: int = DEFAULT_NATS_CONNECTIONS
     store: int | None = None
@@ -68,10 +68,10 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
 
 
 def parse_migration_url(text: str, ca: Path | None) -> NatsUrl:
-    """Parse the `--nats-url` of a migration. A remote server always gets TLS, verified against an explicit CA.
+    """Parse the `--nats-url` of a migration. A remote nats-server always gets TLS, verified against an explicit CA.
 
     Raises:
-        StartupError: The URL is invalid, or the server is remote and there is no `ca`.
+        StartupError: The URL is invalid, or nats-server is remote and there is no `ca`.
     """
     address = parse_url(re.sub(r"(?i)^nats://", "tls://", text), ca)
     if address.is_local:
@@ -84,7 +84,7 @@ def parse_migration_url(text: str, ca: Path | None) -> NatsUrl:
 
 
 def resolve_external_nats(flags: Flags) -> NatsUrl | None:
-    """Return the external server's address, or None if the daemon runs its own.
+    """Return the external nats-server's address, or None if the daemon runs its own.
 
     Raises:
         StartupError: The flags are invalid or conflict.
@@ -99,7 +99,7 @@ def resolve_external_nats(flags: Flags) -> NatsUrl | None:
 
 
 def parse_limits(connections: int, store: str | None, blob_percent: int = BLOB_PERCENT) -> NatsLimits:
-    """Parse the embedded server's limits.
+    """Parse the embedded nats-server's limits.
 
     Raises:
         StartupError: `--nats-max-store` is invalid or too small.

@@ -105,9 +105,10 @@ def parse_address(text: str, flag: str) -> tuple[str, int]:
     """Parse `HOST:PORT`, with an IPv6 host in brackets.
 
     Raises:
-        StartupError: The address is invalid. Port 0 is too, because peers need a stable port.
+        StartupError: The address is invalid, or has port 0: peers need a stable port.
     """
-    url = try_split_nats_url(f"nats://{text}", {"nats"})  # like the URLs of --routes, with whose hosts it is compared
+    # Parse the address like the URLs of --routes, so that their hosts can be compared.
+    url = try_split_nats_url(f"nats://{text}", {"nats"})
     if url and url.hostname and url.port and url.username is None and not url.path:
         return url.hostname, url.port
     raise StartupError(f"{flag} must be HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")

@@ -195,7 +195,7 @@ class RouteFlags(_Section):
 
 
 class ClusterFlags(RouteFlags):
-    """Routes, replication and the first contents."""
+    """Routes, replication, and the import that fills an empty cluster."""
 
     kv_replicas: Annotated[
         int | None,

@@ -93,11 +93,11 @@ def _parse_size_flag(text: str, flag: str) -> int:
 def _blob_limits(flags: Flags, store: str) -> BlobLimits:
     per_user = BlobLimits().max_user_bytes
     total = BlobLimits().max_total_bytes
-    if store != "kv" or not flags.nats_url:  # otherwise the blobs are on that server's disk
+    if store != "kv" or not flags.nats_url:  # otherwise the blobs are on the external nats-server's disk
         subdirectory = MESSAGES_DIR if store == "kv" else BLOBS_DIR
         path = flags.data_dir.absolute() / subdirectory
         disk = shutil.disk_usage(next(filter(os.path.exists, (path, *path.parents)))).total
-        # An eighth fits into what one user's messages must leave free.
+        # An eighth of the disk fits into the space that the message quota makes one user leave free.
         per_user = min(per_user, disk // 8)
         total = min(total, disk * 9 // 10)
     return BlobLimits(

@@ -59,5 +59,5 @@ def parse_trusted_proxies(values: Sequence[str]) -> TrustedProxies:
 
 
 def resolve_relay(choice: str, bus_auth: str, nats_host: str) -> bool:
-    """Resolve `--nats-relay`. `auto` does not expose a server whose only protection is its bind address."""
+    """Resolve `--nats-relay`. `auto` does not expose a nats-server whose only protection is its bind address."""
     return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or is_wildcard(nats_host)))

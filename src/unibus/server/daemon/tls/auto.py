@@ -27,7 +27,7 @@ CA_VALIDITY = timedelta(days=200 * 365)
 RENEWAL_SECONDS = 30 * 86_400
 """How long before its expiry the certificate is reissued."""
 CHECK_INTERVAL = 10.0
-"""Seconds between checks. It is short because DHCP may assign an address only after the daemon has started."""
+"""Seconds between checks of the certificate. DHCP may assign an address after the daemon starts, so this is short."""
 _DNS_NAME = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 _SIOCGIFADDR = 0x8915  # netdevice(7)
 _IFA_F_TEMPORARY = 0x01  # an RFC 8981 privacy address, which changes daily
@@ -44,7 +44,7 @@ def auto_files(data_dir: Path, client_ca: Path | None) -> TlsFiles:
 def ensure_certificate(data_dir: Path, extra_hosts: Iterable[str], now: float) -> bool:
     """Create the CA and the certificate as needed, and return whether a certificate was issued.
 
-    It names this machine and `extra_hosts`. `now` is in Unix seconds.
+    The certificate names this machine and `extra_hosts`. `now` is in Unix seconds.
 
     Raises:
         StartupError: The files cannot be read or written, or the CA is invalid.
@@ -109,7 +109,7 @@ def _local_hosts() -> list[str]:
     hosts = ["localhost", "127.0.0.1", "::1", name, f"{name.partition('.')[0]}.local"]
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         for _, interface in socket.if_nameindex():
-            with suppress(OSError):  # it has no IPv4 address
+            with suppress(OSError):  # the interface has no IPv4 address
                 ifreq = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("40s", os.fsencode(interface)))
                 hosts.append(socket.inet_ntoa(ifreq[20:24]))
     with suppress(OSError):  # IPv6 is disabled

@@ -1,7 +1,8 @@
 """Loads, validates and reloads the certificate of the HTTP and NATS listeners.
 
-Both read it from a memory file (memfd_create(2)) that is written only after validation. A half-renewed pair is
-therefore never used, and the key is not copied to disk. If a new pair is invalid, the old one stays in use.
+Both listeners read the certificate and its key from a memory file (memfd_create(2)) that is written only after
+validation. A half-renewed pair is therefore never used, and the key is not copied to disk. If a new pair is invalid,
+the old one stays in use.
 """
 
 import asyncio

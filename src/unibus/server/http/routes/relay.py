@@ -1,8 +1,8 @@
 """Serves NATS over WebSocket on the HTTP port, by copying bytes to and from nats-server.
 
-nats-server authenticates, limits and disconnects these clients like any other. Until it has accepted the login, the
+nats-server authenticates, limits and disconnects these clients like any other. Until the login is accepted, the
 HTTP limits on connections apply as well, and input is limited to what a login needs. After that, the buffers of each
-connection are bounded, and the auth callout limits how many a user has.
+connection are bounded, and the auth callout limits each user's connections.
 """
 
 import asyncio

@@ -78,7 +78,9 @@ class RoomHandler(logging.Handler):
             else:
                 data = _truncate(self.format(record))
             if self._pid != os.getpid():  # the parent sends its own records
-                self._pid, self._pending, self._reported = os.getpid(), deque(), self._accepted
+                self._pid = os.getpid()
+                self._pending = deque()
+                self._reported = self._accepted
             number = self._accepted + 1
             if len(self._pending) < self._capacity:
                 self._pending.append((number, data))
@@ -115,7 +117,9 @@ class RoomHandler(logging.Handler):
 
     def _start(self) -> LoopThread:
         _is_own_record.set(True)  # every task of the connection inherits this
-        thread, self._wake, self._is_stalled = LoopThread(), asyncio.Event(), False
+        thread = LoopThread()
+        self._wake = asyncio.Event()
+        self._is_stalled = False
         thread.call_soon(self._start_task)
         atexit.register(self.close)
         if multiprocessing.parent_process() is not None:  # a forked child skips `atexit`

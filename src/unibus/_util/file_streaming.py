@@ -55,7 +55,8 @@ class DoubleBuffer:
         self._start_batch()
 
     def _start_batch(self) -> None:
-        blocks, self._blocks, self._buffered_bytes = self._blocks, [], 0
+        blocks, self._blocks = self._blocks, []
+        self._buffered_bytes = 0
         self._task = asyncio.ensure_future(self._process(blocks))
         self._task.add_done_callback(retrieve_exception)  # nobody asks for it after a cancellation
 

@@ -50,7 +50,8 @@ class StepReporter:
         """
         now = time.perf_counter()
         self._number += 1
-        elapsed_ms, self._last_step_at = (now - self._last_step_at) * 1000, now
+        elapsed_ms = (now - self._last_step_at) * 1000
+        self._last_step_at = now
         if self._json:
             print_json({"step": self._number, "text": text, "ok": ok, "ms": round(elapsed_ms, 1)})
         else:

@@ -141,14 +141,16 @@ class BlobDecryptor:
         while view:
             # Decrypt complete chunks without copying; buffer partial ones.
             if not self._buffered and len(view) > SEALED_CHUNK_BYTES:
-                chunk, view = view[:SEALED_CHUNK_BYTES], view[SEALED_CHUNK_BYTES:]
+                chunk = view[:SEALED_CHUNK_BYTES]
+                view = view[SEALED_CHUNK_BYTES:]
             elif self._buffered == SEALED_CHUNK_BYTES:
                 chunk = memoryview(self._buffer)
                 self._buffered = 0
             else:
                 piece = view[: SEALED_CHUNK_BYTES - self._buffered]
                 self._buffer[self._buffered : self._buffered + len(piece)] = piece
-                self._buffered, view = self._buffered + len(piece), view[len(piece) :]
+                self._buffered += len(piece)
+                view = view[len(piece) :]
                 continue
             size += self._decrypt(chunk, output[size:], last=False)
         return size

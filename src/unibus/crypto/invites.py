@@ -115,7 +115,8 @@ def read_token(text: str) -> DecodedToken:
     if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] not in {PREFIX, LINK_PREFIX}:
         raise InvalidInputError(f"this is not an invite token: copy all of it, starting at {PREFIX} or {LINK_PREFIX}")
     try:
-        secret, (url, *fallback) = unb64u(parts[1]), unb64u(parts[2]).decode().split("\n")
+        secret = unb64u(parts[1])
+        url, *fallback = unb64u(parts[2]).decode().split("\n")
         ca = tuple(unb64u(part) for part in parts[3:])
     except (InvalidInputError, UnicodeDecodeError) as error:
         raise InvalidInputError(_DAMAGED) from error

@@ -44,7 +44,8 @@ def verify_compact(token: bytes, typ: str) -> VerifiedJws:
         raise MalformedRecordError("a compact JWS must have three parts")
     try:
         signer = _parse_signer(encoded_header, typ)
-        payload, signature = unb64u(encoded_payload), unb64u(encoded_signature, size=64)
+        payload = unb64u(encoded_payload)
+        signature = unb64u(encoded_signature, size=64)
     except InvalidInputError as error:
         raise MalformedRecordError(f"not a compact JWS: {error}") from error
     if not verify(signer, signing_input, signature):

@@ -16,7 +16,8 @@ from pathlib import Path
 from unibus.deploy.local import LOOPBACK, LocalNode
 
 _EPHEMERAL_RANGE_FILE = Path("/proc/sys/net/ipv4/ip_local_port_range")
-_MIN_PORT, _MAX_PORT = 10_000, 32_768  # Linux's ephemeral range starts at 32768 by default
+_MIN_PORT = 10_000
+_MAX_PORT = 32_768  # Linux's ephemeral range starts here by default
 _BLOCK_SIZE = 128
 
 

@@ -27,10 +27,13 @@ from unibus.apps.gateway.bus import Bus
 
 BURST_SECONDS = 10
 BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request
-READ_RATE, READ_BURST = 1, 100  # rooms per second; all tokens share the gateway's allowance on the server
-FAILURE_RATE, FAILURE_BURST = 0.2, 30  # per second and address
+READ_RATE = 1  # rooms per second; all tokens share the gateway's allowance on the node
+READ_BURST = 100
+FAILURE_RATE = 0.2  # per second and address
+FAILURE_BURST = 30
 MAX_LOAD = 256  # per secret, in requests in flight
-STREAM_LOAD, FILE_LOAD = 4, 48  # per room that is read, and per file that is transferred
+STREAM_LOAD = 4  # per room that is read
+FILE_LOAD = 48  # per file that is transferred
 WAIT_LOAD = 8  # per request that waits for a decision
 BODY_TIMEOUT = 30.0  # seconds without data
 MIN_BODY_RATE = 2048  # bytes per second: text or JSON must end within BODY_TIMEOUT, plus its size at this rate

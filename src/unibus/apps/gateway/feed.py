@@ -74,7 +74,8 @@ class Feed:
                         watcher.result()
                 start = min([end, *rewinds])
                 rewinds.clear()
-                starts, end = dict.fromkeys(starts, start), max([start, *latest.values()])
+                starts = dict.fromkeys(starts, start)
+                end = max([start, *latest.values()])
         finally:
             await cancel_tasks(*watchers)
 

@@ -553,7 +553,8 @@ def _ntfy_link(address: "URL", room: str, room_id: str) -> str:
 
     query = {} if address.scheme == "https" else {"secure": "false"}
     if choose_topic(room, room_id) != room:
-        room, query = room_id, query | {"display": room}
+        query = query | {"display": room}
+        room = room_id
     return "ntfy://" + str((address / room).with_query(query)).partition("://")[2]
 
 

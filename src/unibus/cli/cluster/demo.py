@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from unibus.deploy.local import LocalNode
 
 DEMO_TIMEOUT = 58.0
-BEFORE, DURING, AFTER = 100, 100, 100
+BEFORE = 100
+DURING = 100
+AFTER = 100
 """Number of messages sent before, during and after the outage."""
 
 

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 STATES = ("waiting", "running", "failed")
 MAX_SHOWN = 20  # per state
-FAILED_STATUS, TIMEOUT_STATUS = 3, 124  # the latter as in timeout(1)
+FAILED_STATUS = 3
+TIMEOUT_STATUS = 124  # as in timeout(1)
 _TEXT_WIDTH = 30
 F = TypeVar("F", bound=Callable[..., None])
 

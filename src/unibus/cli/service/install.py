@@ -211,7 +211,8 @@ def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
     with open_manager(cli) as manager:
         advice = f"invite a user, and run unibus --profile {cli.profile_name or name} join TOKEN"
         service = _new_service(cli, manager, name, "bot", "", advice)
-        service.arguments, service.directory = (program, *words[1:]), str(units.check_path(Path.cwd()))
+        service.arguments = (program, *words[1:])
+        service.directory = str(units.check_path(Path.cwd()))
         install_service(cli, manager, service)
 
 

@@ -102,7 +102,8 @@ class Directory(DirectoryState):
             case LogNote() as body:
                 apply_note(self, self.devices[record.device], body)
             case LogUpgrade(level=level):
-                self.level, self._level_raised_by = level, self.handle_of(self.user_of(record.device))
+                self.level = level
+                self._level_raised_by = self.handle_of(self.user_of(record.device))
             case _:
                 self._apply_device_record(record)
         self._heads.append(record.head)

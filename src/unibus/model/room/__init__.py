@@ -96,7 +96,8 @@ class VerifiedRoom(RoomState):
             case RoomLeave(successor=successor):
                 self._leave(record, signer, successor)
             case LogUpgrade(level=level):
-                self.level, self._level_raised_by = level, directory.handle_of(signer)
+                self.level = level
+                self._level_raised_by = directory.handle_of(signer)
             case _:
                 self._apply_setting(record)
         if added := added_member(record, directory):

@@ -22,7 +22,8 @@ from unibus.model.alerts import DEFAULT_PRIORITY, URGENT
 PAYLOAD_BYTES = 1945  # 2,048 once encrypted; Firefox for Android does not receive the 4,096 that RFC 8030 promises
 MAX_TITLE_LENGTH = 150
 # In seconds.
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 1.0, 30.0  # a failure is lasting once the longest delay is reached
+MIN_RETRY_DELAY = 1.0
+MAX_RETRY_DELAY = 30.0  # a failure is lasting once this delay is reached
 MAX_RETRY_AFTER = 3600.0  # that a push service may ask for
 EXPIRED = "the subscription has expired: open unibus on that phone"
 _OUTLET_PREFIX = "browser "

@@ -16,7 +16,8 @@ from unibus.errors import InvalidInputError, UnavailableError
 
 CATCH_UP_TIMEOUT = 60.0  # seconds
 MAX_BACKLOG_AGE = timedelta(days=7)  # in a room that was never read; the search for open items goes as far
-WORK_SLICE, PAUSE = 0.01, 0.02  # seconds for which reading a backlog works and rests in turn, so that pages go first
+WORK_SLICE = 0.01  # seconds of reading a backlog between two pauses
+PAUSE = 0.02  # seconds for which reading a backlog rests, so that pages go first
 
 
 async def load_items(room: Room, preferences: Preferences) -> OpenItems:

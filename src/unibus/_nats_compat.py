@@ -293,7 +293,7 @@ class HardenedClient(Nats):
             raise _unsupported("it replaced the transport or the parser")
         # Disable server discovery. nats-py compares every advertised address with all earlier ones, so a few hostile
         # INFO lines could block the event loop for hours.
-        await super()._process_info({**info, "connect_urls": None}, initial_connection)
+        await super()._process_info({**info, "connect_urls": None}, initial_connection=initial_connection)
         self.server_info = self.server_info or info
 
 

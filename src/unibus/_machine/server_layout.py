@@ -86,7 +86,14 @@ class ServerLayout:
         parent = Path() if in_container else root  # where the node runs when it is alone
         data_dir = Path(environment.get("UNIBUS_DATA_DIR") or parent / "local_files")
         instance = environment.get(INSTANCE_VARIABLE, "")
-        return cls(root, data_dir.resolve(), _read_ports(environment), in_container, instance, in_compose)
+        return cls(
+            root,
+            data_dir.resolve(),
+            _read_ports(environment),
+            in_container=in_container,
+            instance=instance,
+            in_compose=in_compose,
+        )
 
     @property
     def serve_dir(self) -> Path:

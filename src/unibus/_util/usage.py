@@ -13,7 +13,7 @@ F = TypeVar("F", bound=Callable[..., object])
 def version_option(program: str) -> Callable[[F], F]:
     """Like `click.version_option`, but compute the build id only if it is asked for."""
 
-    def show(context: click.Context, _param: click.Parameter, value: bool) -> None:
+    def show(context: click.Context, _param: click.Parameter, value: bool) -> None:  # noqa: FBT001 - click's callback
         if value and not context.resilient_parsing:
             click.echo(f"{program}, version {full_version()}")
             context.exit()

@@ -69,7 +69,7 @@ def reset(cli: CliContext, handle: str) -> None:
 @click.option("--name", default="computer", show_default=True, help="The name of the user's new device.")
 @address_options
 @pass_cli
-def release(cli: CliContext, handle: str, name: str, url: str | None, no_ca: bool) -> None:
+def release(cli: CliContext, handle: str, name: str, url: str | None, *, no_ca: bool) -> None:
     """Move a user to their own computer.
 
     Prints a command, which the user must run on their computer within ten minutes. The user then tells you the digits

@@ -100,6 +100,7 @@ ping_url_option = click.option(
 def command(
     cli: CliContext,
     port: int | None,
+    *,
     no_browser: bool,
     background: bool,
     stop: bool,
@@ -136,7 +137,7 @@ def command(
         services = [parse_origin(url) for url in push_service]
         # A server has checked its address, which may be http://localhost, and it starts before there is a profile.
         origin = public_url if in_server else check_public_url(cli, public_url, on_bus_host=on_bus_host)
-        public = PublicOptions(origin, public_port, services, host_users or 0, in_server)
+        public = PublicOptions(origin, public_port, services, host_users or 0, in_server=in_server)
     if stop:
         run(_stop(cli))
     elif demo:
@@ -152,7 +153,7 @@ command.add_command(hosted_command)
 @click.argument("name")
 @click.option("--admin", is_flag=True, help="Let this browser also manage rooms, members and sources.")
 @pass_cli
-def pair(cli: CliContext, name: str, admin: bool) -> None:
+def pair(cli: CliContext, name: str, *, admin: bool) -> None:
     """Let your phone or another browser act as you.
 
     Shows a QR code and a one-time code. Run this command on the machine that serves --public-url, with the same

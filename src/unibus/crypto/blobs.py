@@ -77,7 +77,7 @@ def commitment(key: bytes) -> bytes:
     return hmac.digest(key, transcript("unibus blob commitment v1"), "sha256")
 
 
-def _nonce(index: int, last: bool) -> bytes:
+def _nonce(index: int, *, last: bool) -> bytes:
     return index.to_bytes(11, "big") + bytes([last])
 
 
@@ -109,7 +109,7 @@ class BlobEncryptor:
         offset = 0 if index else COMMITMENT_BYTES
         output[:offset] = self._commitment[:offset]
         return offset + self._cipher.encrypt_into(
-            _nonce(index, last), plaintext, None, output[offset : offset + size + TAG_BYTES]
+            _nonce(index, last=last), plaintext, None, output[offset : offset + size + TAG_BYTES]
         )
 
 
@@ -185,7 +185,7 @@ class BlobDecryptor:
 
     def _try_decrypt(self, sealed: memoryview, output: memoryview, *, last: bool) -> bool:
         try:
-            self._cipher.decrypt_into(_nonce(self._index, last), sealed, None, output)
+            self._cipher.decrypt_into(_nonce(self._index, last=last), sealed, None, output)
         except InvalidTag:
             return False
         return True

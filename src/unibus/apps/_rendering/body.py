@@ -69,8 +69,9 @@ def render_body(
         with suppress(Exception):  # a parser bug must not let one message make its whole room unreadable
             formatted = _format(shown, media_type)
             if formatted.count("<") <= limits.tags:
-                return Body(_CLEANER.clean(formatted), complete)
-    return Body("".join(f'<p class="plain">{html.escape(block)}</p>' for block in _BLOCK.findall(shown)), complete)
+                return Body(_CLEANER.clean(formatted), complete=complete)
+    markup = "".join(f'<p class="plain">{html.escape(block)}</p>' for block in _BLOCK.findall(shown))
+    return Body(markup, complete=complete)
 
 
 def is_output(text: str, content_type: str | None) -> bool:

@@ -87,7 +87,7 @@ class Outcome(BaseModel):
     """Where a question stands."""
 
     id: str
-    approved: bool = Field(False, description="Act only if this is true, and only on what `question` says.")
+    approved: bool = Field(default=False, description="Act only if this is true, and only on what `question` says.")
     status: str = Field("pending", description="pending, approved, refused, answered, expired or withdrawn.")
     question: Untrusted | None = Field(None, description="The text that was shown, once it is no longer pending.")
     answer: StoredMessage | None = Field(
@@ -123,7 +123,7 @@ def _largest(build: Callable[[int], R], smallest: int, largest: int) -> R:
     """Return `build(n)` for the largest n in the range whose result fits, or else for the smallest."""
     if _fits(result := build(largest)):  # checked first, because a complete result has no `more`
         return result
-    fitting = bisect_right(range(smallest, largest), False, key=lambda size: not _fits(build(size)))
+    fitting = bisect_right(range(smallest, largest), x=False, key=lambda size: not _fits(build(size)))
     return build(smallest + max(fitting - 1, 0))
 
 

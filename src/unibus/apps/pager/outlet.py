@@ -49,7 +49,7 @@ class Outlet:
         self.take_count = 0
         self._session = session
         self._name = name
-        self._destination = Destination(merge_interval, replaces)
+        self._destination = Destination(merge_interval, replaces=replaces)
         rooms = {room_id: RoomRecord(dict.fromkeys(KINDS, feed.last)) for room_id, feed in session.feeds.items()}
         self._new_record = DestinationRecord(rooms)
         self._decisions: dict[str, tuple[Inputs, Decision]] = {}  # the latest, by room id

@@ -99,6 +99,7 @@ def command(
     timeout: float,
     max_upload: str,
     rate: float,
+    *,
     in_server: bool,
 ) -> None:
     """Accept alerts from curl, webhooks, and ntfy and Gotify clients, and deliver them to the ntfy app.
@@ -129,7 +130,7 @@ def command(
         parse_size(max_upload),
         rate,
         public,
-        in_server,
+        in_server=in_server,
     )
     if not options.tokens.list():
         print_note(with_global_options("there are no tokens yet: run unibus gateway token add NAME --write ROOM"))
@@ -240,6 +241,7 @@ def add_token(
     expect: str | None,
     zone: str | None,
     grace: str | None,
+    *,
     qr: bool,
     url: str | None,
 ) -> None:

@@ -82,7 +82,7 @@ def remove(cli: CliContext, node: str) -> None:
 @click.option("--require-ha", is_flag=True, help="Also exit with status 1 if the bus is not highly available.")
 @pass_cli
 @click.pass_context
-def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
+def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, require_ha: bool) -> None:
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file. By default, checks the node at --url and the other nodes that it has told this

@@ -88,7 +88,7 @@ def deploy(
 
     cluster = read_cluster(base)
     ssh = remote.Ssh(ssh_config)
-    runner = ClusterRunner(base, cluster, ssh, yes, partial(_print_step, cli), _print_progress)
+    runner = ClusterRunner(base, cluster, ssh, apply=yes, on_step=partial(_print_step, cli), on_note=_print_progress)
     _check_names(only, cluster)
     print_warnings(cluster.warnings)
     for node in cluster.nodes:
@@ -131,7 +131,9 @@ def roll(cli: CliContext, base: Path, *, restart_all: bool, timeout: int, ssh_co
     from unibus.deploy.hosts.runner import ClusterRunner
 
     on_step = partial(_print_step, cli)
-    runner = ClusterRunner(base, read_cluster(base), Ssh(ssh_config), yes, on_step, _print_progress, timeout)
+    runner = ClusterRunner(
+        base, read_cluster(base), Ssh(ssh_config), apply=yes, on_step=on_step, on_note=_print_progress, timeout=timeout
+    )
     finished = runner.roll(restart_all=restart_all)
     _warn_of_unapplied_settings(runner)
     if finished:
@@ -186,7 +188,9 @@ def up(
     cluster = read_cluster(base)
     width = max(len("certificates"), *(len(node.name) for node in cluster.nodes))
     print_warnings(cluster.warnings)
-    runner = ClusterRunner(base, cluster, remote.Ssh(ssh_config), yes, on_step, _print_progress, timeout)
+    runner = ClusterRunner(
+        base, cluster, remote.Ssh(ssh_config), apply=yes, on_step=on_step, on_note=_print_progress, timeout=timeout
+    )
     check_has_secrets(base, runner.fetch_facts())
     issued = renew_due_certs(base, now=time.time(), random=os.urandom)
     report("certificates", "issued" if issued else "up to date")

@@ -24,7 +24,7 @@ LONG_POLL_TIMEOUT = 3  # seconds
 )
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @pass_cli
-def command(cli: CliContext, since: int, follow: bool) -> None:
+def command(cli: CliContext, since: int, *, follow: bool) -> None:
     """Show the node's audit log (admins only)."""
     after = since
 

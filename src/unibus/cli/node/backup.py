@@ -30,7 +30,7 @@ from unibus.model.sizes import format_size
 @nats_server_option
 @pass_cli
 def command(
-    cli: CliContext, file: Path, recipients: tuple[str, ...], allow_message_loss: bool, nats_server: Path | None
+    cli: CliContext, file: Path, recipients: tuple[str, ...], *, allow_message_loss: bool, nats_server: Path | None
 ) -> None:
     """Back up the running bus to a new FILE, signed by your identity.
 
@@ -45,7 +45,7 @@ def command(
     from unibus.ops.backups.bus import BusBackup
 
     with progress_bar() as progress:
-        backup = BusBackup(cli.connect, progress, nats_server, allow_message_loss)
+        backup = BusBackup(cli.connect, progress, nats_server, allow_message_loss=allow_message_loss)
         saving = backup.save_encrypted(file, recipients) if recipients else backup.save(file)
         bus_id, size = run_with_cleanup(saving)
     note_partial_check()

@@ -26,7 +26,7 @@ _ACCESS = {
 @click.option("--brief", is_flag=True, help="Show only the status. This never needs an identity.")
 @pass_cli
 @click.pass_context
-def command(context: click.Context, cli: CliContext, brief: bool) -> None:
+def command(context: click.Context, cli: CliContext, *, brief: bool) -> None:
     """Show what a node reports about its health and security settings.
 
     Exits with status 1 if the node is degraded. Needs an identity only for a node behind a proxy. With an admin's

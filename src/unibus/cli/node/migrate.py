@@ -46,7 +46,13 @@ if TYPE_CHECKING:
 @nats_server_option
 @pass_cli
 def command(
-    cli: CliContext, data_dir: Path, nats_url: str | None, export: Path | None, dry_run: bool, nats_server: Path | None
+    cli: CliContext,
+    data_dir: Path,
+    nats_url: str | None,
+    export: Path | None,
+    *,
+    dry_run: bool,
+    nats_server: Path | None,
 ) -> None:
     """Migrate a stopped node to the KV store.
 

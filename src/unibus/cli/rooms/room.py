@@ -144,7 +144,7 @@ def show(cli: CliContext, room: str) -> None:
 )
 @click.option("--yes", is_flag=True, help="Add a hosted user without asking.  [default: if there is no terminal]")
 @pass_cli
-def add(cli: CliContext, room: str, handle: str, role: "RoomRole", yes: bool) -> None:
+def add(cli: CliContext, room: str, handle: str, role: "RoomRole", *, yes: bool) -> None:
     """Add a user to a room.
 
     If you are an admin, the user becomes a member at once. Otherwise the user is invited, and becomes a member with

@@ -99,6 +99,7 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
     cli: CliContext,
     room: str,
     text: tuple[str, ...],
+    *,
     whole: bool,
     file: str | None,
     reply_to: str | None,

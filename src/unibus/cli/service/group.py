@@ -42,7 +42,7 @@ command.add_command(install)
 @command.command("nightly", epilog=examples("unibus service nightly"))
 @click.option("--server", is_flag=True, hidden=True)  # for unibus serve, even if there is also a backup service
 @pass_cli
-def nightly(cli: CliContext, server: bool) -> None:
+def nightly(cli: CliContext, *, server: bool) -> None:
     """Take the nightly backup of the whole server now.
 
     The nightly backup contains the bus and the services' keys, tokens and phones, while `unibus backup` saves only the
@@ -81,7 +81,7 @@ def nightly(cli: CliContext, server: bool) -> None:
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @pass_cli
-def restore(cli: CliContext, directory: Path, decrypt_with: Path | None, yes: bool) -> None:
+def restore(cli: CliContext, directory: Path, decrypt_with: Path | None, *, yes: bool) -> None:
     """Restore a whole server from its nightly backups.
 
     DIRECTORY contains the backups. The command restores the bus and all services on a new host or volume. It first

@@ -65,7 +65,7 @@ _domain_option = click.option(
 @click.option("--no-sandbox", is_flag=True, help="Let the node see all your files.")
 @checkout_option
 @pass_cli
-def install(cli: CliContext, domain: str, tls: str | None, no_sandbox: bool, checkout: Path | None) -> None:
+def install(cli: CliContext, domain: str, tls: str | None, *, no_sandbox: bool, checkout: Path | None) -> None:
     """Install and start the node, or another SERVICE.
 
     Run the command again after changing a setting. The node's settings are in ~/.config/unibus/membershipd.env.
@@ -166,7 +166,9 @@ def install_gateway(cli: CliContext, domain: str) -> None:
 @host_users_option
 @ping_url_option
 @pass_cli
-def install_ui(cli: CliContext, domain: str, on_bus_host: bool, host_users: int | None, ping_url: str | None) -> None:
+def install_ui(
+    cli: CliContext, domain: str, *, on_bus_host: bool, host_users: int | None, ping_url: str | None
+) -> None:
     """Run the web interface for the current profile. With --domain, it also serves paired phones.
 
     Later runs remember --host-users and --ping-url. To turn hosting off, pass --host-users 0. To stop the pings, pass

@@ -78,7 +78,7 @@ command.add_command(join.link)
 @address_options
 @click.option("--qr/--no-qr", default=None, help="Also show the token as a QR code.  [default: on a terminal]")
 @pass_cli
-def add(cli: CliContext, name: str, path: Path | None, url: str | None, no_ca: bool, qr: bool | None) -> None:
+def add(cli: CliContext, name: str, path: Path | None, url: str | None, *, no_ca: bool, qr: bool | None) -> None:
     """Link another machine to your user.
 
     Prints a command with a token. Run that command on the new machine within ten minutes. The new machine then shows

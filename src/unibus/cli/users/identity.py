@@ -60,7 +60,7 @@ def show(cli: CliContext, field: str | None) -> None:
 )
 @click.option("--token", is_flag=True, help="Print the auth token instead of the seed.")
 @pass_cli
-def nats_seed(cli: CliContext, token: bool) -> None:
+def nats_seed(cli: CliContext, *, token: bool) -> None:
     """Print credentials for a standard NATS client.
 
     By default, prints the secret seed of your NATS login key for this bus. The client also needs the token and the

@@ -110,6 +110,7 @@ def invite(
     rooms: tuple[str, ...],
     expires: str | None,
     via: str | None,
+    *,
     yes: bool,
     url: str | None,
     no_ca: bool,
@@ -131,7 +132,8 @@ def invite(
     if via is not None:
         if handle is None or role != "member" or url or no_ca:
             raise click.UsageError("--via needs --handle, and cannot be used with --role, --public-url or --no-ca")
-        _invite_by_link(cli, handle, via, rooms, LINK_TTL if expires is None else parse_duration(expires), yes, qr)
+        seconds = LINK_TTL if expires is None else parse_duration(expires)
+        _invite_by_link(cli, handle, via, rooms, seconds, yes=yes, qr=qr)
         return
     seconds = parse_duration("1h" if expires is None else expires)
     if rooms and role == "backup":
@@ -153,7 +155,7 @@ def invite(
 
 
 def _invite_by_link(
-    cli: CliContext, handle: str, via: str, names: tuple[str, ...], seconds: int, yes: bool, qr: bool
+    cli: CliContext, handle: str, via: str, names: tuple[str, ...], seconds: int, *, yes: bool, qr: bool
 ) -> None:
     from unibus.apps._invite_links import create_link, describe_link, open_own_rooms, parse_origin
 

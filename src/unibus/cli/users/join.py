@@ -65,7 +65,7 @@ def redeem_invite(cli: CliContext, text: str, name: str) -> "unibus.Profile":
 @click.argument("token")
 @click.option("--created-by-me", is_flag=True, help="Do not ask: you have just created the token yourself.")
 @pass_cli
-def link(cli: CliContext, token: str, created_by_me: bool) -> None:
+def link(cli: CliContext, token: str, *, created_by_me: bool) -> None:
     """Make this machine another device of your user.
 
     TOKEN is from `unibus device add` on a machine that you already use, or - to read it from standard input. Never use

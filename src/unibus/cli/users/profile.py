@@ -58,7 +58,7 @@ def remove(cli: CliContext, name: str) -> None:
 @click.argument("name", required=False)
 @click.option("--no-ca", is_flag=True, help="Drop the saved CA, and trust the system's certificate authorities.")
 @pass_cli
-def save(cli: CliContext, name: str | None, no_ca: bool) -> None:
+def save(cli: CliContext, name: str | None, *, no_ca: bool) -> None:
     """Test the current settings and save them.
 
     Use this after an admin has added your card, when the bus has a new address or CA, or when a file has moved. NAME

@@ -130,7 +130,7 @@ def check(cli: CliContext, recovery_file: Path | None) -> None:
 @review_options
 @pass_cli
 def use(
-    cli: CliContext, device: str | None, recovery_file: Path | None, since: datetime | None, everything: bool
+    cli: CliContext, device: str | None, recovery_file: Path | None, since: datetime | None, *, everything: bool
 ) -> None:
     """Restore your user with your recovery code. This revokes all your other devices.
 

@@ -107,20 +107,20 @@ def parse_facts(text: str) -> HostFacts:
             values[kind] = value
     try:
         return HostFacts(
-            values.get("machine", ""),
-            values.get("python", ""),
-            "venv" in values,
-            values.get("release", ""),
-            "data" in values,
-            int(values.get("installed", "0")),
-            int(values.get("started", "0")),
-            named["sum"],
-            int(values.get("rekeyed", "0")),
-            "interrupted" in values,
-            named["setting"],
-            "lacks" not in values,
-            "pending" in values,
-            "replaced" in values,
+            machine=values.get("machine", ""),
+            python=values.get("python", ""),
+            venv="venv" in values,
+            release=values.get("release", ""),
+            has_data="data" in values,
+            installed_at=int(values.get("installed", "0")),
+            started_at=int(values.get("started", "0")),
+            digests=named["sum"],
+            rekeyed_at=int(values.get("rekeyed", "0")),
+            interrupted="interrupted" in values,
+            settings=named["setting"],
+            rsync="lacks" not in values,
+            pending="pending" in values,
+            python_replaced="replaced" in values,
         )
     except ValueError as error:
         raise InvalidInputError("unexpected output from the host: invalid timestamp") from error

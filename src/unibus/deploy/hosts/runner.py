@@ -99,7 +99,7 @@ class ClusterRunner:
         switched = ""
         while True:
             try:
-                action = self._next_action(done, was_healthy, restart_all)
+                action = self._next_action(done, was_healthy, restart_all=restart_all)
             except (ForbiddenError, UnreachableError) as error:
                 if not switched or self.fetch_health()[switched].quorum:
                     raise
@@ -120,7 +120,7 @@ class ClusterRunner:
             self._perform(action)
 
     def _next_action(
-        self, done: Sequence[str], was_healthy: Sequence[str], restart_all: bool
+        self, done: Sequence[str], was_healthy: Sequence[str], *, restart_all: bool
     ) -> rollout.Start | rollout.Restart | rollout.Finished:
         ready: list[rollout.Start | rollout.Restart | rollout.Finished] = []
 

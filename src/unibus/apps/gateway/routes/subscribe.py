@@ -123,7 +123,15 @@ class SubscribeRoutes:
             rooms = [await self._bus.room(room_id) for room_id in topics]
             feed = await self._bus.call(open_feed(rooms, since))
             subscription = _Subscription(
-                request, token, topics, feed, matches, follow, since == "none", check_access, self._bus
+                request,
+                token,
+                topics,
+                feed,
+                matches,
+                follow=follow,
+                starts_now=since == "none",
+                check_access=check_access,
+                bus=self._bus,
             )
             cancel_on_shutdown(request)
             if request.match_info["format"] == "ws":

@@ -137,7 +137,7 @@ class RoomState:
         mentioned = self._is_mentioned(message)
         if self._is_news(message, mentioned=mentioned):
             is_old = self._is_new and message.position <= self._history_end and message.sent_at < self._old_before
-            self._unread.add(classify(message, mentioned=mentioned), Entry(message, is_old, mentioned))
+            self._unread.add(classify(message, mentioned=mentioned), Entry(message, old=is_old, mentioned=mentioned))
 
     def _is_mentioned(self, message: Message) -> bool:
         is_reply_to_user = message.reply_to in self._preferences.cache.typed.get(self._room.id, ())

@@ -55,7 +55,7 @@ def _describe_missing_gateway(call: Call) -> StatusView:
 
 
 def _to_membership(room: Room) -> Membership:
-    return Membership(joined_at(room), room.history_policy == "shared", room.retention.max_age)
+    return Membership(joined_at(room), shares_history=room.history_policy == "shared", max_age=room.retention.max_age)
 
 
 async def _find_problem(call: Call, gateway: LocalGateway) -> str | None:

@@ -188,7 +188,7 @@ class RouteTable(list[web.RouteDef]):
         @allow(audience)
         async def handle(request: web.Request) -> web.StreamResponse:
             arguments = [await _parse(request, model)] if model else []
-            call = Call(request, revokes)
+            call = Call(request, revokes=revokes)
             operation: Awaitable[object]
             if method == "POST" and audience in {Audience.ADMINISTRATOR, Audience.HOSTED}:
                 operation = asyncio.shield(manage(call, *arguments))  # or a thief could disconnect before `announce`

@@ -434,7 +434,14 @@ class Session:
         failing_room = next((feed.label for feed in audible if feed.is_failing), None)
         if failing_room is None and self.warnings.rolled_back and not self.hosted:
             failing_room = "a room"  # a room that the node has hidden since the start has no feed that could fail
-        return find_failure(Evidence(self.error is not None, failing_room, server, heartbeat_age, pushes_work))
+        evidence = Evidence(
+            is_disconnected=self.error is not None,
+            failing_room=failing_room,
+            server=server,
+            heartbeat_age=heartbeat_age,
+            pushes_work=pushes_work,
+        )
+        return find_failure(evidence)
 
     def _select_server_evidence(self, audible: list[RoomTimeline]) -> tuple[ServerEvidence, float | None]:
         """Return the probes' results and the heartbeat's age, as far as they concern this user."""

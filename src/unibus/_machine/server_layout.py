@@ -1,4 +1,4 @@
-"""Where the parts of a whole server keep their data, and on which ports and paths they answer.
+"""Where the components of a whole server keep their data, and on which ports and paths they answer.
 
 `unibus serve`, the systemd units and the container share this layout, which is also that of separate services. Keys and
 tokens are in ordinary profiles: the owner's, which the interface runs with, and `GATEWAY_NAME`.
@@ -31,7 +31,7 @@ NODE_START_TIMEOUT = RECOVERY_TIMEOUT + 300
 PORTS_VARIABLE = "UNIBUS_SERVER_PORTS"
 """For tests, such as `node=18470,gateway=18471`. It is not documented, and may change."""
 INSTANCE_VARIABLE = "SERVER_INSTANCE"
-"""A random id that `unibus serve` chooses at each start, and passes to its parts."""
+"""A random id that `unibus serve` chooses at each start, and passes to its components."""
 INSTANCE_HEADER = "Unibus-Instance"
 """Caddy responds with the instance id in this header, so that the server can recognize itself."""
 _BOOTSTRAP_TOKEN = "bootstrap-token"  # noqa: S105 - a file's name
@@ -40,7 +40,7 @@ _FORMAT_MARKERS = "format-*"
 
 @dataclass(frozen=True, slots=True)
 class ServerPorts:
-    """The parts' ports on loopback, and Caddy's: `proxy` is the plain one, and `http` and `https` serve a domain."""
+    """The components' ports on loopback, and Caddy's: `proxy` has no TLS, and `http` and `https` serve a domain."""
 
     node: int = 8470
     nats: int = 4250

@@ -85,7 +85,7 @@ def command(
     rooms. If that profile's bus is elsewhere, no node is started.
     """
     require_server_support()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 would ignore it until the parts are supervised
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 would ignore it until the components are supervised
     from unibus._machine.server_layout import ServerLayout
     from unibus.ops.serve import checks, container
     from unibus.ops.serve.settings import Settings, choose_address
@@ -124,9 +124,9 @@ async def _serve(cli: CliContext, settings: "Settings") -> None:
     from unibus._util.sd_notify import feed_watchdog, send_fields, socket_address
     from unibus.ops.serve.server import NAME, run_server
 
-    def log(part: str, text: str) -> None:
+    def log(component: str, text: str) -> None:
         with suppress(OSError):  # a full disk or a closed pipe is no reason to stop serving
-            cli.print_result({"part": part, "message": text}, f"{part:10} {text}")
+            cli.print_result({"part": component, "message": text}, f"{component:10} {text}")
 
     async def on_ready() -> None:
         _offer_first_run(cli, settings)

@@ -18,7 +18,7 @@ import pytest
 from tests.support.polling import wait_until
 from tests.support.server import Reply, free_server_ports, send_request
 from unibus._machine.server_layout import ServerLayout
-from unibus.ops.serve import parts
+from unibus.ops.serve import components
 from unibus.ops.serve.settings import Settings, choose_address
 from unibus.ops.systemd.host import is_listening
 
@@ -89,8 +89,8 @@ def run_caddy(home: Path, *, has_node: bool) -> Iterator[Site]:
     address = choose_address(None, "https://home.example.org", None, layout)
     settings = Settings(address, layout, None, has_node, (PROXY,), None, {}, layout.root / "backups")
     layout.serve_dir.mkdir(parents=True)
-    layout.caddyfile_path.write_text(parts.render_caddyfile(settings, has_ipv6=False))
-    caddy = parts.describe_caddy(settings, shutil.which("caddy") or "caddy")
+    layout.caddyfile_path.write_text(components.render_caddyfile(settings, has_ipv6=False))
+    caddy = components.describe_caddy(settings, shutil.which("caddy") or "caddy")
     site = Site(layout, home / "log")
     with site.log_path.open("wb") as log, subprocess.Popen(caddy.command, env=caddy.environment, stderr=log) as process:
         try:

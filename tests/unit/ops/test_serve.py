@@ -9,7 +9,7 @@ from unibus import Profile, profiles
 from unibus._errors import StartupError
 from unibus._machine.server_layout import RECOVERY_TIMEOUT, ServerLayout
 from unibus.errors import InvalidInputError
-from unibus.ops.serve import checks, container, logs, parts
+from unibus.ops.serve import checks, components, container, logs
 from unibus.ops.serve.server import describe_start
 from unibus.ops.serve.settings import Address, Settings, choose_address
 
@@ -141,4 +141,4 @@ def test_repeated_line_is_logged_once_a_minute() -> None:
 def test_node_may_start_for_longer_than_its_store_may_recover(tmp_path: Path) -> None:
     layout = ServerLayout.load({"HOME": str(tmp_path)})
     settings = Settings(choose_address(None, None, None, layout), layout, "ada", True, (), None, {}, layout.root)
-    assert parts.describe_node(settings).start_timeout > RECOVERY_TIMEOUT
+    assert components.describe_node(settings).start_timeout > RECOVERY_TIMEOUT

@@ -10,7 +10,7 @@ from unibus.cli.context import run, run_with_cleanup
 from unibus.cli.output import format_time, print_note, sanitize
 from unibus.cli.users.recovery_code import STDIN, read_code
 from unibus.errors import InvalidInputError
-from unibus.ops.backups.restore import HostRestore, find_nights, prepare_restore
+from unibus.ops.backups.restore import HostRestore, find_backup_directory, prepare_restore
 from unibus.ops.systemd.installation import Installation
 from unibus.server.backup import age
 
@@ -20,7 +20,7 @@ def prepare(installation: Installation, directory: Path, key_file: Path | None) 
     key: Path | bytes
     if key_file:
         key = key_file.read_bytes() if key_file.is_fifo() else key_file
-    elif age.is_bus_directory(find_nights(directory.absolute())):
+    elif age.is_bus_directory(find_backup_directory(directory.absolute())):
         key = read_code(STDIN).encode()
     else:
         raise click.UsageError(

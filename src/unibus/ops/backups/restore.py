@@ -184,7 +184,7 @@ async def prepare_restore(installation: Installation, directory: Path, key: Path
         ConstraintError: This host has a bus, services or one of the archive's files already.
     """
     resumed_time = read_text(installation.restore_marker)
-    directory = find_nights(directory)
+    directory = find_backup_directory(directory)
     bus_time, state_time = _choose_nights(directory, resumed_time)
     state_file = directory / STATE.format(state_time)
     with plaintext_directory(installation.root) as scratch:
@@ -202,7 +202,7 @@ def finish_restore(installation: Installation) -> None:
     installation.restore_marker.unlink()
 
 
-def find_nights(directory: Path) -> Path:
+def find_backup_directory(directory: Path) -> Path:
     """Return the directory with the latest backups: `directory`, or a whole server's in it.
 
     Raises:

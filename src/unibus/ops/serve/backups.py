@@ -21,7 +21,7 @@ from unibus.apps._setup_link import SetupLink
 from unibus.errors import KeyStoreError, NotFoundError, UnibusError
 from unibus.ops.backups.nights import has_night_since
 from unibus.ops.serve.checks import find_profile
-from unibus.ops.serve.parts import describe_backup
+from unibus.ops.serve.components import describe_backup
 from unibus.ops.serve.settings import Settings
 from unibus.server.backup.age import BUS_DIRECTORY
 from unibus.server.broker.process import launch

@@ -59,7 +59,7 @@ def check_profiles(owner: Profile | None, layout: ServerLayout) -> None:
 
 
 def check_restore(layout: ServerLayout) -> None:
-    """Check that no restore is half done: the parts would create the missing files, and it replaces none."""
+    """Check that no restore is half done: the components would create the missing files, and it replaces none."""
     installation = Installation(layout.root)
     if installation.restore_marker.exists() and "server" not in installation.services:  # it installs that last
         raise StartupError("a restore is unfinished: repeat unibus service restore")
@@ -79,7 +79,7 @@ def check_default_address(layout: ServerLayout) -> None:
 
 
 def check_node_settings(environment: Mapping[str, str]) -> None:
-    """Check that Caddy and the other parts can reach a node that has these variables."""
+    """Check that Caddy and the other components can reach a node that has these variables."""
     for name in ("UNIBUS_TLS", "UNIBUS_TLS_CERT", "UNIBUS_TLS_KEY", "UNIBUS_TLS_CLIENT_CA"):
         if environment.get(name):
             raise StartupError(f"the proxy handles TLS for a whole server: unset {name}")
@@ -121,7 +121,7 @@ def lock_data(settings: Settings) -> Iterator[None]:
 
 
 def check_ports(settings: Settings) -> None:
-    """Check that each part will be able to listen."""
+    """Check that each component will be able to listen."""
     address = settings.address
     ports = settings.layout.ports
     stop = "stop the program that uses it"
@@ -130,12 +130,12 @@ def check_ports(settings: Settings) -> None:
         for port in (ports.http, ports.https):
             _check_port("0.0.0.0", port, advice)  # noqa: S104 - Caddy serves a domain on all addresses
     _check_port(address.host, address.port, stop if address.domain else f"{stop}, or choose another with --listen")
-    parts = {"gateway": ports.gateway, "interface": ports.interface}
+    components = {"gateway": ports.gateway, "interface": ports.interface}
     if settings.has_node:
-        parts = {"node": ports.node} | parts
+        components = {"node": ports.node} | components
         if not settings.environment.get("UNIBUS_NATS_URL"):
-            parts["nats-server"] = ports.nats
-    for name, port in parts.items():
+            components["nats-server"] = ports.nats
+    for name, port in components.items():
         _check_port("127.0.0.1", port, f"{stop}, which may be another {name} (see unibus service status)")
 
 

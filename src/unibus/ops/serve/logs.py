@@ -1,4 +1,4 @@
-"""Shortens what the parts write to standard error to the lines that an operator needs."""
+"""Shortens what the components write to standard error to the lines that an operator needs."""
 
 import json
 import re
@@ -19,7 +19,7 @@ _CADDY_NOISE = (
     "exiting",
     "stapling OCSP",
     "aborting with",
-    "reading from backend",  # each open page, whenever a part stops
+    "reading from backend",  # each open page, whenever a component stops
     "server is listening only on",
 )
 

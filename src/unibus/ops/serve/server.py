@@ -1,4 +1,4 @@
-"""Starts the parts in order, reports when the server is ready, and stops them in reverse."""
+"""Starts the components in order, reports when the server is ready, and stops them in reverse."""
 
 import asyncio
 import os
@@ -19,9 +19,9 @@ from unibus._util.addresses import host_port
 from unibus._util.version import full_version
 from unibus.apps._server import has_gateway
 from unibus.apps._web import serve
-from unibus.ops.serve import checks, parts
+from unibus.ops.serve import checks, components
 from unibus.ops.serve.backups import take_backups
-from unibus.ops.serve.parts import Part
+from unibus.ops.serve.components import Component
 from unibus.ops.serve.settings import Settings
 from unibus.ops.serve.supervisor import Log, Supervisor, reap_orphans
 
@@ -36,12 +36,12 @@ async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaita
 
     Args:
         settings: They have passed `checks.check_profiles`.
-        log: Gets the parts' warnings, and news of their restarts.
-        on_ready: Is called once each part has responded, or has failed for the first time.
+        log: Gets the components' warnings, and news of their restarts.
+        on_ready: Is called once each component has responded, or has failed for the first time.
 
     Raises:
-        StartupError: A check failed, or Caddy or the node did not start. Other parts are retried, so that a damaged
-            file of one does not stop the others.
+        StartupError: A check failed, or Caddy or the node did not start. Other components are retried, so that a
+            damaged file of one does not stop the others.
     """
     caddy = checks.find_caddy()
     if settings.has_node:
@@ -52,11 +52,11 @@ async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaita
         for line in describe_start(settings):
             log(NAME, line)
         settings = replace(settings, environment={**settings.environment, INSTANCE_VARIABLE: secrets.token_hex(8)})
-        caddyfile = parts.render_caddyfile(settings, has_ipv6=_has_ipv6())
+        caddyfile = components.render_caddyfile(settings, has_ipv6=_has_ipv6())
         files.replace_if_changed(settings.layout.caddyfile_path, caddyfile)
         files.replace_if_changed(settings.layout.origin_path, settings.address.origin)
         try:
-            await _run_parts(settings, parts.describe_caddy(settings, caddy), log, on_ready)
+            await _run_components(settings, components.describe_caddy(settings, caddy), log, on_ready)
         except ExceptionGroup as group:
             error: Exception = group
             while isinstance(error, ExceptionGroup):
@@ -93,7 +93,9 @@ def describe_start(settings: Settings) -> list[str]:
     return lines
 
 
-async def _run_parts(settings: Settings, caddy: Part, log: Log, on_ready: Callable[[], Awaitable[None]]) -> None:
+async def _run_components(
+    settings: Settings, caddy: Component, log: Log, on_ready: Callable[[], Awaitable[None]]
+) -> None:
     # The node's group ends last, because the others need it to finish their requests.
     async with asyncio.TaskGroup() as node_tasks, asyncio.TaskGroup() as tasks:
         if os.getpid() == 1:
@@ -101,17 +103,17 @@ async def _run_parts(settings: Settings, caddy: Part, log: Log, on_ready: Callab
         proxy = Supervisor(caddy, log, is_required=True)
         tasks.create_task(proxy.run())
         if settings.has_node:
-            node = Supervisor(parts.describe_node(settings), log, is_required=True)
+            node = Supervisor(components.describe_node(settings), log, is_required=True)
             node_tasks.create_task(node.run())
             await _require_start(node)
         await _require_start(proxy)
-        interface = Supervisor(parts.describe_interface(settings), log)
-        gateway = Supervisor(parts.describe_gateway(settings), log)
+        interface = Supervisor(components.describe_interface(settings), log)
+        gateway = Supervisor(components.describe_gateway(settings), log)
         tasks.create_task(interface.run())
         tasks.create_task(_run_gateway(gateway, settings.layout.ports.gateway))
         starting = [interface, gateway] if has_gateway() else [interface]
         await asyncio.wait([app.first_start for app in starting])
-        failed = [app.part.name for app in starting if app.first_start.result()]
+        failed = [app.component.name for app in starting if app.first_start.result()]
         state = f"running without the {' and the '.join(failed)}" if failed else "ready"
         log(NAME, f"{state} at {settings.address.origin}")
         await on_ready()
@@ -123,7 +125,7 @@ async def _run_parts(settings: Settings, caddy: Part, log: Log, on_ready: Callab
 async def _require_start(supervisor: Supervisor) -> None:
     outcome = await asyncio.shield(supervisor.first_start)
     if outcome:
-        raise StartupError(f"the server cannot start, because its {supervisor.part.name} {outcome}: see above")
+        raise StartupError(f"the server cannot start, because its {supervisor.component.name} {outcome}: see above")
 
 
 async def _run_gateway(gateway: Supervisor, port: int) -> None:

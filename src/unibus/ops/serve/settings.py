@@ -46,14 +46,14 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Everything that decides how the parts run.
+    """Everything that decides how the components run.
 
     Attributes:
         owner: The name of the interface's profile, or None to let the first run choose it.
         has_node: False if the owner's bus is elsewhere.
         trusted_proxies: The networks whose X-Forwarded-For counts.
         ping_url: What the interface pings while it works, or None.
-        environment: What the parts inherit.
+        environment: What the components inherit.
         backups: The directory for the nightly backups.
     """
 

@@ -1,4 +1,4 @@
-"""Keeps one part running: restarts it when it exits, and kills it when it no longer responds."""
+"""Keeps one component running: restarts it when it exits, and kills it when it no longer responds."""
 
 import asyncio
 import os
@@ -13,13 +13,13 @@ import aiohttp
 
 from unibus._errors import StartupError, describe_os_error
 from unibus._util.tasks import backoff_delays, cancel_tasks
+from unibus.ops.serve.components import Component
 from unibus.ops.serve.logs import RepeatFilter
-from unibus.ops.serve.parts import Part
 from unibus.server.broker.process import launch
 
 Log = Callable[[str, str], None]
-"""Is called with the name of a part and a line."""
-_MAX_MISSES = 4  # failed checks in a row, after which a part counts as frozen
+"""Is called with the name of a component and a line."""
+_MAX_MISSES = 4  # failed checks in a row, after which a component counts as frozen
 # In seconds.
 _STOP_TIMEOUT = 30.0
 _CHECK_INTERVAL = 10.0
@@ -33,7 +33,7 @@ _MAX_LINE_BYTES = 1 << 20
 
 
 class Watchdog(asyncio.DatagramProtocol):
-    """Receives a part's sd_notify(3) messages."""
+    """Receives a component's sd_notify(3) messages."""
 
     def __init__(self) -> None:
         self._was_pinged = False
@@ -51,27 +51,27 @@ class Watchdog(asyncio.DatagramProtocol):
 
 
 class Supervisor:
-    """Runs one part. The kernel kills the part if this process dies.
+    """Runs one component. The kernel kills the component if this process dies.
 
     Args:
-        part: What to run.
+        component: What to run.
         log: Gets its warnings, and news of its restarts.
         is_required: Whether the server gives up if its first process fails, which is then not restarted.
 
     Attributes:
-        first_start: Its result is "" once the part responds, or else says how its first process ended.
+        first_start: Its result is "" once the component responds, or else says how its first process ended.
     """
 
-    def __init__(self, part: Part, log: Log, *, is_required: bool = False) -> None:
-        self.part = part
+    def __init__(self, component: Component, log: Log, *, is_required: bool = False) -> None:
+        self.component = component
         self.first_start: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._log = log
         self._is_required = is_required
         self._watchdog = Watchdog()
-        self._environment = dict(part.environment)
+        self._environment = dict(component.environment)
 
     async def run(self) -> None:
-        """Run the part until cancelled, and then stop it. Do not cancel it twice.
+        """Run the component until cancelled, and then stop it. Do not cancel it twice.
 
         Raises:
             StartupError: No process could be created.
@@ -80,7 +80,7 @@ class Supervisor:
         transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: self._watchdog, f"\0{name}", family=socket.AF_UNIX
         )
-        if self.part.has_watchdog:
+        if self.component.has_watchdog:
             self._environment["NOTIFY_SOCKET"] = f"@{name}"
             self._environment["WATCHDOG_USEC"] = f"{_CHECK_INTERVAL * 1e6:.0f}"
         with closing(transport):
@@ -98,23 +98,23 @@ class Supervisor:
                 if self._is_required:
                     return
             delay = next(delays)
-            self._log(self.part.name, f"{outcome}; restarting it in {delay:g} s")
+            self._log(self.component.name, f"{outcome}; restarting it in {delay:g} s")
             await asyncio.sleep(delay)
 
     async def _run_once(self) -> int:
         try:
             process = await asyncio.create_subprocess_exec(
                 *launch.command_prefix(),
-                *self.part.command,
+                *self.component.command,
                 env=self._environment,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.DEVNULL,  # banners, with advice that does not apply to a whole server
                 stderr=asyncio.subprocess.PIPE,
                 limit=_MAX_LINE_BYTES,
-                start_new_session=True,  # Ctrl-C must reach only the server, which stops its parts in order
+                start_new_session=True,  # Ctrl-C must reach only the server, which stops its components in order
             )
         except OSError as error:
-            raise StartupError(f"cannot start the {self.part.name}: {describe_os_error(error)}") from error
+            raise StartupError(f"cannot start the {self.component.name}: {describe_os_error(error)}") from error
         assert process.stderr is not None  # noqa: S101 - for the type checker
         copying = asyncio.create_task(self._copy_log(process.stderr))
         watching = asyncio.create_task(self._watch(process))
@@ -133,7 +133,7 @@ class Supervisor:
             async with asyncio.timeout(_STOP_TIMEOUT):
                 await process.wait()
         except TimeoutError:
-            self._log(self.part.name, f"did not stop within {_STOP_TIMEOUT:g} s; killing it")
+            self._log(self.component.name, f"did not stop within {_STOP_TIMEOUT:g} s; killing it")
             _signal_group(process, signal.SIGKILL)
             await process.wait()
 
@@ -142,46 +142,46 @@ class Supervisor:
         while not stream.at_eof():
             with suppress(ValueError):  # a line over the limit is dropped
                 line = await stream.readline()
-                text = self.part.condense(line.decode(errors="replace").rstrip())
+                text = self.component.condense(line.decode(errors="replace").rstrip())
                 if text and repeats.passes(text, time.monotonic()):
-                    self._log(self.part.name, text)
+                    self._log(self.component.name, text)
 
     async def _watch(self, process: asyncio.subprocess.Process) -> None:
         """Kill the process if it does not start, or stops responding."""
         timeout = aiohttp.ClientTimeout(_PROBE_TIMEOUT)
         async with aiohttp.ClientSession(timeout=timeout, connector=aiohttp.TCPConnector(force_close=True)) as http:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self.part.start_timeout):
+                async with asyncio.timeout(self.component.start_timeout):
                     await self._wait_started(http)
                 await self._wait_frozen(http)
-        self._log(self.part.name, "is not responding; killing it")
+        self._log(self.component.name, "is not responding; killing it")
         _signal_group(process, signal.SIGKILL)
 
     async def _wait_started(self, http: aiohttp.ClientSession) -> None:
         while not await self._responds(http):  # noqa: ASYNC110 - another process
             await asyncio.sleep(_START_POLL_INTERVAL)
         if self.first_start.done():
-            self._log(self.part.name, "is running again")
+            self._log(self.component.name, "is running again")
         else:
             self.first_start.set_result("")
 
     async def _wait_frozen(self, http: aiohttp.ClientSession) -> None:
-        misses = 0  # counted, not timed, so that a suspended machine does not look like frozen parts
+        misses = 0  # counted, not timed, so that a suspended machine does not look like frozen components
         while misses < _MAX_MISSES:
             await asyncio.sleep(_CHECK_INTERVAL)
-            is_alive = self._watchdog.take_ping() if self.part.has_watchdog else await self._responds(http)
+            is_alive = self._watchdog.take_ping() if self.component.has_watchdog else await self._responds(http)
             misses = 0 if is_alive else misses + 1
 
     async def _responds(self, http: aiohttp.ClientSession) -> bool:
         try:
-            async with http.get(self.part.probe_url, allow_redirects=False):
+            async with http.get(self.component.probe_url, allow_redirects=False):
                 return True
         except (aiohttp.ClientError, TimeoutError):
             return False
 
 
 async def reap_orphans() -> None:
-    """Until cancelled, collect the processes that a killed part has left behind. That is the duty of PID 1."""
+    """Until cancelled, collect the processes that a killed component has left behind. That is the duty of PID 1."""
     while True:
         await asyncio.sleep(_REAP_INTERVAL)
         with suppress(ChildProcessError):
@@ -192,7 +192,7 @@ async def reap_orphans() -> None:
 
 
 def _signal_group(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
-    """Signal a part with its helpers, one of which could otherwise keep its standard error open."""
+    """Signal a component with its helpers, one of which could otherwise keep its standard error open."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, number)
 

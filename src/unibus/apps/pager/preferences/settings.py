@@ -62,11 +62,11 @@ class RoomSettings(NamedTuple):
     """The part of `NotificationSettings` that concerns one room.
 
     Attributes:
-        backup_delay: With the level "backup", for how many seconds an urgent alert is left to others.
+        standby_delay: With the level "backup", for how many seconds an urgent alert is left to others.
     """
 
     level: NotificationLevel
-    backup_delay: float | None
+    standby_delay: float | None
     snoozes: list[Snooze]
     notify_after: Position
 
@@ -97,7 +97,7 @@ class NotificationSettings(BaseModel):
         level = self.level(room)
         return RoomSettings(
             level=level,
-            backup_delay=self.backup_minutes[room] * 60 if level == "backup" else None,
+            standby_delay=self.backup_minutes[room] * 60 if level == "backup" else None,
             snoozes=[snooze for snooze in self.snoozes if snooze.room == room],
             notify_after=self.notify_after.get(room, START),
         )

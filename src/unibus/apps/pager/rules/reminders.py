@@ -61,13 +61,13 @@ def plan_acknowledged(state: AlertState, acknowledgement: Message, now: float) -
     return Trigger(state, f"{acknowledgement.id} {days}", at, "Still yours", next_at=at + DAY)
 
 
-def plan_unacknowledged(state: AlertState, seen_at: float | None, backup_delay: float | None) -> Trigger:
+def plan_unacknowledged(state: AlertState, seen_at: float | None, standby_delay: float | None) -> Trigger:
     """Plan an alert that nobody has.
 
     Args:
         state: The alert.
         seen_at: When this interface first saw it waiting as urgent, or None if it is not urgent.
-        backup_delay: For how many seconds it is left to others, if the user is a standby in the room.
+        standby_delay: For how many seconds it is left to others, if the user is a standby in the room.
     """
     by_message = state.news_id == state.changed.id
     since = state.unacknowledged_since
@@ -77,9 +77,9 @@ def plan_unacknowledged(state: AlertState, seen_at: float | None, backup_delay: 
     if state.overdue:
         lateness = seen_at - state.news_at.timestamp()
         at += min(max(lateness, 0), OVERDUE_GRACE)
-    if backup_delay is None:
+    if standby_delay is None:
         return Trigger(state, state.news_id, at, by_message=by_message, remind_from=at)
-    at = max(at, min(since.timestamp(), seen_at) + backup_delay)  # no clock that is ahead can postpone it
+    at = max(at, min(since.timestamp(), seen_at) + standby_delay)  # no clock that is ahead can postpone it
     return Trigger(state, state.news_id, at, "Not acknowledged", remind_from=at)
 
 

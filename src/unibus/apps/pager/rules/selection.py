@@ -78,7 +78,7 @@ def plan_triggers(
             trigger = plan_question(item, now)
         elif item.acknowledgement is None:
             wait = _find_urgent_wait(key, item)
-            trigger = plan_unacknowledged(item, first_seen.get(wait) if wait else None, settings.backup_delay)
+            trigger = plan_unacknowledged(item, first_seen.get(wait) if wait else None, settings.standby_delay)
         elif item.acknowledgement.sender_id == room.user_id:
             trigger = plan_acknowledged(item, item.acknowledgement, now)
         else:

@@ -1,4 +1,4 @@
-"""The command and the environment of each part, and Caddy's configuration."""
+"""The command and the environment of each component, and Caddy's configuration."""
 
 import sys
 from collections.abc import Callable, Mapping
@@ -23,7 +23,7 @@ _NOT_INHERITED = {
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Component:
     """A process of the server.
 
     Attributes:
@@ -43,28 +43,28 @@ class Part:
     start_timeout: float = 300.0
 
 
-def describe_node(settings: Settings) -> Part:
+def describe_node(settings: Settings) -> Component:
     """Return the node. The operator's own UNIBUS_HTTP_BIND keeps an earlier address working."""
     layout = settings.layout
     defaults = one_address.node_settings(settings.address.origin, layout.ports)
     environment = defaults | _inherit(settings) | {"UNIBUS_DATA_DIR": str(layout.data_dir)}
     flags = settings.environment.get("UNIBUS_MEMBERSHIPD_FLAGS", "").split()  # as in its systemd unit
     command = (sys.executable, "-P", "-m", "unibus.server.daemon", *flags)
-    return Part(
+    return Component(
         "node", command, environment, f"{layout.node_url}/livez", logs.condense_node, start_timeout=NODE_START_TIMEOUT
     )
 
 
-def describe_gateway(settings: Settings) -> Part:
+def describe_gateway(settings: Settings) -> Component:
     """Return the gateway, which also takes the options in UNIBUS_GATEWAY_FLAGS, as its systemd unit does."""
     flags = settings.environment.get("UNIBUS_GATEWAY_FLAGS", "").split()
     arguments = one_address.gateway_arguments(settings.address.origin, settings.layout.ports)
     environment = _inherit(settings) | {"UNIBUS_PROFILE": GATEWAY_NAME}
     command = (*_UNIBUS, "gateway", *flags, *arguments)
-    return Part("gateway", command, environment, f"{settings.layout.gateway_url}/livez")
+    return Component("gateway", command, environment, f"{settings.layout.gateway_url}/livez")
 
 
-def describe_interface(settings: Settings) -> Part:
+def describe_interface(settings: Settings) -> Component:
     """Return the interface, which also takes the options in UNIBUS_UI_FLAGS."""
     ports = settings.layout.ports
     flags = settings.environment.get("UNIBUS_UI_FLAGS", "").split()
@@ -74,7 +74,7 @@ def describe_interface(settings: Settings) -> Part:
     if settings.ping_url:  # other users can read a command line
         environment["UNIBUS_PING_URL"] = settings.ping_url
     command = (*_UNIBUS, "ui", "--no-browser", *one_address.interface_arguments(settings.address.origin, ports), *flags)
-    return Part("interface", command, environment, f"http://127.0.0.1:{ports.interface}/livez")
+    return Component("interface", command, environment, f"http://127.0.0.1:{ports.interface}/livez")
 
 
 def describe_backup(settings: Settings) -> tuple[tuple[str, ...], Mapping[str, str]]:
@@ -82,13 +82,13 @@ def describe_backup(settings: Settings) -> tuple[tuple[str, ...], Mapping[str, s
     return (*_UNIBUS, "service", "nightly", "--server"), _inherit(settings)
 
 
-def describe_caddy(settings: Settings, program: str) -> Part:
+def describe_caddy(settings: Settings, program: str) -> Component:
     """Return Caddy, which keeps its certificates in the server's directory and reads `render_caddyfile` from there."""
     directory = str(settings.layout.serve_dir)
     environment = _inherit(settings) | {"XDG_CONFIG_HOME": directory, "XDG_DATA_HOME": directory}
     command = (program, "run", "--adapter", "caddyfile", "--config", str(settings.layout.caddyfile_path))
     probe_url = f"{settings.address.local_url}/metrics"  # which Caddy refuses by itself
-    return Part("caddy", command, environment, probe_url, logs.condense_caddy, has_watchdog=False)
+    return Component("caddy", command, environment, probe_url, logs.condense_caddy, has_watchdog=False)
 
 
 def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
@@ -132,7 +132,7 @@ def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
 
 
 def _inherit(settings: Settings) -> dict[str, str]:
-    """Return the variables for a part. Compose passes those that are not set as empty ones."""
+    """Return the variables for a component. Compose passes those that are not set as empty ones."""
     inherited = {name: value for name, value in settings.environment.items() if value and name not in _NOT_INHERITED}
     # Uploads and downloads pass through temporary files, and /tmp is often in memory, as it is in the container.
     return {"TMPDIR": str(settings.layout.serve_dir)} | inherited

@@ -46,7 +46,9 @@ MAX_SESSION_BYTES = 2**40
 """Frame bytes after which a sender starts a new session, and so a new key."""
 _HEADER = struct.Struct(">BI32s16sQ")
 _METADATA = struct.Struct(">QI32sI32sI")
-FRAME_OVERHEAD = _HEADER.size + _METADATA.size + 16 + 64
+_TAG_BYTES = 16
+_SIGNATURE_BYTES = 64
+FRAME_OVERHEAD = _HEADER.size + _METADATA.size + _TAG_BYTES + _SIGNATURE_BYTES
 MESSAGE_OVERHEAD = 4
 HEADERS_FLAG = 1 << 31
 _ID_BYTES = 20
@@ -158,6 +160,18 @@ def seal_frame(
     """
     if counter >= MAX_COUNTER:
         raise TooLargeError("session limit of 2^32 frames reached: start a new session")
+    plaintext = _encode_content(content)
+    if len(plaintext) + _HEADER.size + _TAG_BYTES + _SIGNATURE_BYTES > MAX_FRAME_BYTES:
+        raise TooLargeError(f"a frame may be at most {MAX_FRAME_BYTES} bytes: send a smaller batch")
+    header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
+    aad = purpose.associated_data(epoch, header)
+    cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
+    ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, aad)
+    signing_input, frame_id = purpose.signing_input(aad, ciphertext)
+    return SealedFrame(b"".join((header, ciphertext, key.sign(signing_input))), frame_id)
+
+
+def _encode_content(content: FrameContent) -> bytes:
     messages = content.messages
     metadata = _METADATA.pack(
         content.sent_at,
@@ -168,15 +182,7 @@ def seal_frame(
         len(messages),
     )
     lengths = map(_flagged_length if MessageWithHeaders in map(type, messages) else len, messages)
-    plaintext = b"".join((metadata, struct.pack(f">{len(messages)}I", *lengths), *messages))
-    if len(plaintext) + _HEADER.size + 80 > MAX_FRAME_BYTES:
-        raise TooLargeError(f"a frame may be at most {MAX_FRAME_BYTES} bytes: send a smaller batch")
-    header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
-    aad = purpose.associated_data(epoch, header)
-    cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
-    ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, aad)
-    signing_input, frame_id = purpose.signing_input(aad, ciphertext)
-    return SealedFrame(b"".join((header, ciphertext, key.sign(signing_input))), frame_id)
+    return b"".join((metadata, struct.pack(f">{len(messages)}I", *lengths), *messages))
 
 
 def _flagged_length(message: bytes) -> int:
@@ -205,7 +211,7 @@ def _device_id(public_key: bytes) -> nkeys.DeviceId:
 
 
 def _ciphertext(frame: bytes) -> memoryview:
-    return memoryview(frame)[_HEADER.size : -64]
+    return memoryview(frame)[_HEADER.size : -_SIGNATURE_BYTES]
 
 
 def verify_frame(
@@ -218,7 +224,8 @@ def verify_frame(
     """
     aad = purpose.associated_data(epoch, frame[: _HEADER.size])
     signing_input, frame_id = purpose.signing_input(aad, _ciphertext(frame))
-    if envelope.epoch != epoch.number or not nkeys.verify(envelope.device.nkey, signing_input, frame[-64:]):
+    signature = frame[-_SIGNATURE_BYTES:]
+    if envelope.epoch != epoch.number or not nkeys.verify(envelope.device.nkey, signing_input, signature):
         raise FrameInvalidError("invalid frame signature: the frame was altered or belongs to another room")
     return aad, frame_id
 

@@ -19,7 +19,7 @@ _INVISIBLE = (
     r"\U000e0000-\U000e0fff"
 )
 _VISIBLE_NON_ASCII = rf"[^\x00-\x7f{_INVISIBLE}]"
-_NEEDED = "|".join(
+_LEGITIMATE_SEQUENCE = "|".join(
     [
         r"\r\n",
         rf"{_VISIBLE_NON_ASCII}[\ufe0e\ufe0f]?[\u200c\u200d]?",  # emoji, and joining in Persian and Indic scripts
@@ -27,7 +27,7 @@ _NEEDED = "|".join(
     ]
 )
 _SUBDIVISION_FLAG = r"\U0001f3f4\U000e0067\U000e0062[\U000e0061-\U000e007a]{3}\U000e007f"
-_HIDDEN = re.compile(rf"{_SUBDIVISION_FLAG}|{_NEEDED}|([{_INVISIBLE}])")
+_HIDDEN = re.compile(rf"{_SUBDIVISION_FLAG}|{_LEGITIMATE_SEQUENCE}|([{_INVISIBLE}])")
 _RIGHT_TO_LEFT = re.compile(r"[\u05d0-\u05f2\u0620-\u064a\u066e-\u08ff]")
 # Joiners, skin tones and four letters also extend the character before them.
 _EXTENDERS = "\u200c\u200d\U0001f3fb\U0001f3fc\U0001f3fd\U0001f3fe\U0001f3ff\u0e33\u0eb3\uff9e\uff9f"

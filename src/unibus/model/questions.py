@@ -96,7 +96,7 @@ def _split_block(text: str) -> tuple[str, list[str]]:
     return text, []
 
 
-class _Member(StrictModel):
+class _QuestionFields(StrictModel):
     model_config = ConfigDict(extra="ignore")
 
     choices: Annotated[list[str], Field(max_length=MAX_CHOICES, fail_fast=True)]
@@ -202,7 +202,7 @@ class Question:
         is_long = headers.question is None
         member = headers.long_question if is_long else headers.question
         try:
-            fields = _Member.model_validate(member)
+            fields = _QuestionFields.model_validate(member)
             # A minute more, because the asker computes the deadline before it signs the message.
             if not 0 <= fields.deadline <= sent_at.timestamp() + MAX_TIMEOUT.total_seconds() + 60:
                 return None

@@ -84,17 +84,9 @@ class Directory(DirectoryState):
                 self._add_user(record, body.handle, cast("Role", invite.role), invite.device, invite.host)
                 self.invites[body.invite] = replace(invite, used_by=record.new_user.user)
             case UserRevoke(user=user):
-                self.users[user] = replace(self.users[user], revoked=record.sequence)
-                self.revoked[user] = record.at
-                self.changed_roles[user] = None
-                self.exposed.discard(user)
-                self._end_devices({device.id for device in self.devices_of(user) if device.revoked is None}, record)
+                self._revoke_user(record, user)
             case UserRole(user=user, role=role):
-                self.users[user] = replace(self.users[user], role=role)
-                self.changed_roles[user] = role
-                self._admin_intervals.setdefault(user, []).append(record.sequence)
-                self.last_demotion = self.last_demotion if role == "admin" else record.sequence
-                self._withdraw_invites_by(set(self._user_devices[user]))
+                self._change_role(record, user, role)
             case InviteCreate() as body:
                 self._add_invite(record, body)
             case InviteWithdraw(invite=key):
@@ -170,6 +162,20 @@ class Directory(DirectoryState):
             self._admin_intervals[user] = [sequence]
         self._handles[handle] = user
 
+    def _revoke_user(self, record: Record, user: str) -> None:
+        self.users[user] = replace(self.users[user], revoked=record.sequence)
+        self.revoked[user] = record.at
+        self.changed_roles[user] = None
+        self.exposed.discard(user)
+        self._deactivate_devices({device.id for device in self.devices_of(user) if device.revoked is None}, record)
+
+    def _change_role(self, record: Record, user: str, role: Role) -> None:
+        self.users[user] = replace(self.users[user], role=role)
+        self.changed_roles[user] = role
+        self._admin_intervals.setdefault(user, []).append(record.sequence)
+        self.last_demotion = self.last_demotion if role == "admin" else record.sequence
+        self._withdraw_invites_by(set(self._user_devices[user]))
+
     def _add_device(self, record: Record, name: str) -> None:
         card = record.new_device
         if card.device == record.device:  # the first device registers its sealing key
@@ -182,9 +188,9 @@ class Directory(DirectoryState):
 
     def _revoke_devices(self, devices: set[DeviceId], record: Record) -> None:
         self.revoked_devices |= devices
-        self._end_devices(devices, record)
+        self._deactivate_devices(devices, record)
 
-    def _end_devices(self, devices: set[DeviceId], record: Record) -> None:
+    def _deactivate_devices(self, devices: set[DeviceId], record: Record) -> None:
         for device in devices:
             self.devices[device] = replace(
                 self.devices[device], revoked=record.sequence, revoked_at=record.at, revoked_by=record.device

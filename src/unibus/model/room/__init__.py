@@ -59,7 +59,8 @@ class VerifiedRoom(RoomState):
             ConstraintError: It violates a room rule.
         """
         self.check_supported()
-        check_room_record(self, record, directory, self._check_position(record, directory))
+        directory_head = self._check_position(record, directory)
+        check_room_record(self, record, directory, directory_head)
 
     def _check_position(self, record: Record, directory: Directory) -> Head:
         check_chain(record, self.bus, room_log(self.id), self.head)
@@ -145,23 +146,26 @@ class VerifiedRoom(RoomState):
             self._holders |= recipients
             self._departed_holders -= recipients
         else:
-            self.epochs[epoch.number] = EpochState(
-                number=epoch.number,
-                commitment=unb64u(epoch.commitment),
-                previous=unb64u(epoch.previous) if epoch.previous else None,
-                start_sequence=sequence,
-                directory_sequence=self.directory_sequence,
-                signer=signer,
-            )
-            for user in self._holders - recipients:
-                self._key_intervals[user].append(sequence)
-            self._holders = set(recipients)
-            self._departed_holders.clear()
+            self._start_epoch(epoch, recipients, sequence, signer)
         # The list has an odd length exactly while a former member holds the key.
         if bool(self._departed_holders) != len(self._departure_intervals) % 2:
             self._departure_intervals.append(sequence)
         for user in new_holders:
             self._key_intervals.setdefault(user, []).append(sequence)
+
+    def _start_epoch(self, epoch: Epoch, recipients: frozenset[str], sequence: int, signer: str) -> None:
+        self.epochs[epoch.number] = EpochState(
+            number=epoch.number,
+            commitment=unb64u(epoch.commitment),
+            previous=unb64u(epoch.previous) if epoch.previous else None,
+            start_sequence=sequence,
+            directory_sequence=self.directory_sequence,
+            signer=signer,
+        )
+        for user in self._holders - recipients:
+            self._key_intervals[user].append(sequence)
+        self._holders = set(recipients)
+        self._departed_holders.clear()
 
     def _set_role(self, user: str, role: RoomRole | None, record: Record) -> None:
         self.invitations.pop(user, None)

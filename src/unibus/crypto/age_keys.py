@@ -1,7 +1,7 @@
 """A recovery code as a key for age (https://age-encryption.org/v1), so that one sheet of paper also opens the backups.
 
 The key is the X25519 part of the sealing key that the code's device has in the directory. age and HPKE each hash the
-shared secret with their own labels, so neither one's ciphertext helps to open the other's.
+shared secret with their own labels, so a ciphertext of one format does not help to decrypt the other format.
 """
 
 from collections.abc import Iterable

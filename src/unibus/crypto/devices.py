@@ -92,7 +92,7 @@ def seal_seed(seed: bytes, ref: UserKeyRef, device: DeviceId, public_key: bytes)
 
 
 def open_seed(identity: IdentityKeys, sealed: bytes, ref: UserKeyRef) -> bytes:
-    """Decrypt a seed. The caller must check that it yields the public key in the directory.
+    """Decrypt a seed. The caller must check that the seed yields the public key in the directory.
 
     Raises:
         SealedKeyInvalidError: Decryption fails.
@@ -111,7 +111,7 @@ def link_seeds(seed: bytes, ref: UserKeyRef, earlier: Mapping[int, bytes]) -> by
 
 
 def follow_seed_link(seed: bytes, ref: UserKeyRef, link: bytes) -> dict[int, bytes]:
-    """Return the seeds in a link, by generation, or none if it is invalid. The caller must check each of them."""
+    """Return the seeds in a link, by generation. An invalid link has none. The caller must check each seed."""
     try:
         return dict(_LINKED_SEED.iter_unpack(_link_cipher(seed, ref).decrypt(_ZERO_NONCE, link, None)))
     except (InvalidTag, struct.error):

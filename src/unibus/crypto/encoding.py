@@ -58,7 +58,10 @@ def load_json(data: bytes | str, *, max_depth: int = MAX_JSON_DEPTH, big_integer
 
 
 def load_signed_json(data: bytes) -> object:
-    """Like `load_json`, but also reject what parsers disagree on: lone surrogates, and numbers but safe integers."""
+    """Parse JSON like `load_json`, but also reject the values that parsers disagree on.
+
+    These values are lone surrogates, and all numbers except integers that a double holds exactly.
+    """
     value = _decode(_SIGNED_DECODER, data, MAX_JSON_DEPTH)
     if b"\\" in data:  # only an escape can produce a surrogate
         try:

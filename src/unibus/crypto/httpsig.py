@@ -49,7 +49,7 @@ class RequestSignature(NamedTuple):
         created: Signing time in Unix seconds.
         digest: The covered Content-Digest header, if any.
         params: The signature parameters exactly as received.
-        server_nonce: If set, only the node that issued it may accept the request.
+        server_nonce: If set, only the node that issued this nonce may accept the request.
     """
 
     signer: str
@@ -63,7 +63,7 @@ class RequestSignature(NamedTuple):
 
 
 def is_server_nonce(text: str) -> bool:
-    """Return whether a server-supplied nonce is well-formed, and so safe to include in a signature."""
+    """Return whether a node's server nonce is well-formed, and so safe to include in a signature."""
     return _SERVER_NONCE.fullmatch(text) is not None
 
 
@@ -101,12 +101,12 @@ def sign(
     Args:
         key: The signing key.
         method: The HTTP method, in upper case.
-        target_uri: The URL exactly as the server reconstructs it: scheme, `://`, Host header and request target.
+        target_uri: The URL exactly as the node reconstructs it: scheme, `://`, Host header and request target.
         body: The request body, possibly empty.
         bus: The bus ID.
         created: The current time in Unix seconds.
         nonce: 16 random bytes in base64url, fresh for every attempt.
-        server_nonce: A nonce issued by the node (as in RFC 9449 section 8), which binds the request to it.
+        server_nonce: A nonce issued by the node (as in RFC 9449 section 8), which binds the request to that node.
 
     Returns:
         The Signature-Input and Signature headers, plus Content-Digest if there is a body.

@@ -1,7 +1,8 @@
 """An identity: one device's secret, from which its signing key, sealing keys and NATS login keys are derived.
 
-An identity's card makes it the first device of a new user. It holds both public keys in a self-signed JWS, so that an
-attacker cannot pair a user's signing key with a sealing key of their own. See `devices` for further devices.
+Adding an identity's *card* to the directory makes the identity the first device of a new user. The card holds both
+public keys in a self-signed JWS, so that an attacker cannot pair a user's signing key with the attacker's sealing key.
+See `devices` for further devices.
 """
 
 import hashlib
@@ -73,7 +74,7 @@ class IdentityKeys(Identity):
 
     Attributes:
         signing: The Ed25519 key for records, requests and frames.
-        sealing: The HPKE key in the card. If this is a user's first device, it is their first user key.
+        sealing: The HPKE key in the card. On a user's first device, this key is also the first user key.
     """
 
     signing: nkeys.SigningKey
@@ -155,7 +156,10 @@ def _derive(secret: bytes, info: bytes) -> bytes:
 
 
 def check_card_version(text: str) -> None:
-    """Raise `UpgradeRequiredError` for a newer card from a person. Inside a record, such a card is just invalid."""
+    """Raise `UpgradeRequiredError` if a card has a newer format.
+
+    Use this only for a card that a person has entered. Inside a record, a newer card makes the record invalid.
+    """
     with suppress(InvalidInputError, IndexError):
         match load_json(unb64u(text.split(".")[1])):
             case {"v": int(version)}:

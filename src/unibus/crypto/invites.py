@@ -1,13 +1,13 @@
-"""Invite tokens and proofs. The server only ever sees an invite's public key.
+"""Invite tokens and proofs. A node only ever sees an invite's public key.
 
-An invite is an nkey. Its token contains the secret key, the bus ID and the daemon's URL, so the server can neither
+An invite is an nkey. Its token contains the secret key, the bus ID and a node's URL, so the node can neither
 redeem the invite nor redirect the invitee to another bus.
 
     invite     = "unibus1." base64url(bus id | secret) address
     link token = "unibus-link1." base64url(bus id | secret | user | handle) address
     address    = "." base64url(URL *(LF fallback URL)) *("." base64url(CA, DER))
 
-The bus id, secret and user have 32 bytes each. A link token names the user, so the server cannot choose one.
+The bus id, secret and user have 32 bytes each. A link token names the user, so the node cannot substitute another.
 
 A token has a CA's whole certificate, since a fingerprint would mean fetching it over an unverified connection.
 """
@@ -51,11 +51,11 @@ class DecodedToken(InviteToken):
     Attributes:
         bus: The ID of the bus to join.
         key: The invite's secret key.
-        url: The daemon's URL.
+        url: The node's URL.
         ca: The certificates (DER) of the only CAs to trust for this bus. Empty means the system's CAs.
-        fallback: Other nodes to try while those in `url` are down. They come from the server, so no profile keeps them.
+        fallback: Other nodes to try while `url` is unreachable. A node supplied this list, so no profile saves it.
         user: For a link token, the id of the user who gets a new device. Otherwise None.
-        handle: For a link token, the handle that it claims for that user. Linking verifies it.
+        handle: For a link token, the claimed handle of `user`. The claim is verified when the device is linked.
     """
 
     bus: str
@@ -80,7 +80,7 @@ class DecodedToken(InviteToken):
         return ".".join((LINK_PREFIX if self.user else PREFIX, *map(b64u, parts)))
 
     def check_kind(self, *, link: bool) -> None:
-        """Raise `InvalidInputError` unless this is a link token if `link` is set, and an invite otherwise."""
+        """Raise `InvalidInputError` for the wrong kind of token. `link` expects a link token instead of an invite."""
         if link and not self.user:
             raise InvalidInputError(Advice("this is an invite for a new user, not a link token", Remedy.JOIN_INSTEAD))
         if self.user and not link:

@@ -1,7 +1,7 @@
 """The NATS login key: derived from an identity for one bus, and certified by that identity.
 
-A stock NATS client signs any bytes that a server presents as a nonce. It therefore gets this key, whose signatures are
-accepted for logging in to one bus and for nothing else.
+A stock NATS client signs any bytes that nats-server presents as a nonce. Such a client therefore gets only this key,
+whose signatures are accepted for logging in to one bus and for nothing else.
 """
 
 import re
@@ -26,8 +26,8 @@ class NatsLogin:
 
     Attributes:
         user: The id of the device's user, which subjects and the inbox prefix contain.
-        key: The login key, which signs the server's nonce.
-        certificate: The identity's statement that `key` logs in for it. It is not secret.
+        key: The login key, which signs nats-server's nonce.
+        certificate: The identity's signed statement that `key` may log in on its behalf. Not a secret.
     """
 
     user: str

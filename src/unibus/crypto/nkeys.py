@@ -1,10 +1,10 @@
 """NATS nkeys: Ed25519 keys written as base32 text with a role prefix and a checksum.
 
-The package nkeys has no wheel, so it serves only the tests, as an independent implementation.
+The PyPI package `nkeys` has no wheel, so only the tests use it, as an independent implementation.
 
 Follows the NATS nkeys specification (prefix bytes and little-endian CRC-16/XMODEM). Signatures use libsodium (PyNaCl),
-which is faster than `cryptography` and rejects small-order keys and non-canonical signatures. Releases up to 1.0.22
-verify without the cofactor. If that changed, clients could disagree on which logs are valid; the test vectors in
+which is faster than `cryptography` and rejects small-order keys and non-canonical signatures. libsodium up to 1.0.22
+verifies without the cofactor. If that changed, clients could disagree on which logs are valid; the test vectors in
 `nkeys.json` would catch it.
 """
 
@@ -34,8 +34,9 @@ _PREFIXES = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}
 class DeviceId:
     """The public nkey of a device, which signs records, requests and frames.
 
-    A user's id is the nkey of their first device, and stays so after that device is revoked. This is not a string, so
-    that using one for the other fails type checks and comparisons even then. `DirectoryState.user_of` converts.
+    A user's id is the nkey of their first device, even after that device is revoked. `DeviceId` is not a string, so
+    that mixing up a device id and a user id fails type checks and comparisons, even where both have the same nkey.
+    `DirectoryState.user_of` finds a device's user.
     """
 
     nkey: str
@@ -129,7 +130,7 @@ class SigningKey:
     def sign_nonce(self, nonce: bytes) -> bytes:
         """Sign a nats-server connection nonce.
 
-        The server chooses these bytes, so use this only with a login key. The format check is defence in depth.
+        nats-server chooses the nonce, so sign it only with a login key. The format check is defence in depth.
 
         Raises:
             InvalidInputError: The input does not look like a nonce.

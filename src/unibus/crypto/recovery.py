@@ -1,8 +1,8 @@
-"""Recovery codes: a secret on paper, from which a device that outranks the user's others is derived.
+"""Recovery codes: a secret on paper, from which a device is derived that the user's other devices cannot revoke.
 
 code = base32(20 random bytes | the first 5 bytes of their SHA-256), in eight groups of five characters
 
-This format has no marker, to keep it short. A later one must start with "unibus2.", like a token.
+This format has no version prefix, to keep codes short. A later format must start with "unibus2.", like a token.
 """
 
 import base64

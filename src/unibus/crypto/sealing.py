@@ -1,8 +1,8 @@
-"""Public-key encryption of room keys: HPKE (RFC 9180), single shot, base mode.
+"""Public-key encryption of room keys and user key seeds: HPKE (RFC 9180), single shot, base mode.
 
 The only suite is ML-KEM-768 with X25519, HKDF-SHA256 and AES-256-GCM, so that recorded traffic stays safe from quantum
-computers. Each sealed key begins with the suite's identifiers, so others can be added later. HPKE's base mode does not
-authenticate the sender; the signed record does, by its commitment to that key.
+computers. Each sealed key begins with the suite's identifiers, so more suites can be added later. HPKE's base mode does
+not authenticate the sender; the signed record does, by its commitment to that key.
 
     sealed key = version 0x01 | KEM id, KDF id, AEAD id (2 bytes each, big endian) | enc (1120) | ciphertext
 

@@ -1,1 +1,1 @@
-"""The data model shared by client and server: records, their rules and wire formats. No I/O or clock access."""
+"""The data model shared by clients and nodes: records, their rules and wire formats. No I/O or clock access."""

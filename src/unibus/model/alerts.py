@@ -1,6 +1,6 @@
 """An alert, the message headers that it is stored in, and the rules for their values, which follow ntfy.
 
-Every client imports this, so the validators for links and actions are built on first use.
+Every client imports this module. To keep start-up fast, the validators for links and actions are built on first use.
 """
 
 import json
@@ -116,7 +116,10 @@ class Alert:
         return {name: value for name, value in fields.items() if value}
 
     def _encode(self) -> dict[str, str]:
-        """Return the headers for `Room.send`. The constructor does not check URLs, because the gateway relays any."""
+        """Validate and return the headers for `Room.send`.
+
+        URLs are checked here instead of in the constructor, because the gateway also relays alerts with unsafe URLs.
+        """
         headers = self.headers
         for url in (self.link, self.icon, self.attach):
             if url and not check_link(url):
@@ -125,13 +128,13 @@ class Alert:
             raise InvalidInputError(f"invalid actions {self.actions!r:.80}: expected a JSON array of ntfy's actions")
         if self.expect is not None:  # older clients take a ping for an ordinary alert
             headers.setdefault("priority", str(QUIET))
-        if _ALERT_HEADERS.isdisjoint(headers):  # readers would take it for a plain message
+        if _ALERT_HEADERS.isdisjoint(headers):  # readers would take the alert for a plain message
             headers["priority"] = str(self.priority)
         return headers
 
     @classmethod
     def _decode(cls, data: bytes, block: HeaderBlock) -> Self | None:
-        """Return a message's alert, without the parts that are invalid or unsafe: any member can set any header."""
+        """Return a message's alert, without invalid or unsafe values: any room member can set any header."""
         headers = block.headers or {}
         status = read_status(block.status)
         if status is None and _ALERT_HEADERS.isdisjoint(headers):
@@ -178,7 +181,7 @@ ACTIONS = TypeAdapter(list[Action], config=ConfigDict(defer_build=True))
 
 
 def read_status(value: object) -> AlertStatus | None:
-    """Parse the member `status` of a header block. Anything unknown is no status."""
+    """Parse the field `status` of a header block. Return None for an unknown value."""
     if value == "firing":
         return "firing"
     if value == "resolved":
@@ -197,7 +200,7 @@ def read_actions(headers: Mapping[str, str]) -> list[Action]:
 
 
 def read_link(headers: Mapping[str, str]) -> str:
-    """Return the link that a click on the notification opens, or nothing if the message has none that is safe."""
+    """Return the link that a click on the notification opens, or "" if the message has no safe link."""
     views = (action.url for action in read_actions(headers) if action.action == "view")
     for candidate in (headers.get("click"), *views, headers.get("attach")):
         link = candidate and check_link(candidate)
@@ -222,7 +225,7 @@ def list_links(headers: Mapping[str, str]) -> str:
 
 
 def check_link(text: str) -> str:
-    """Return an HTTP or HTTPS link in its encoded form, or nothing."""
+    """Return an HTTP or HTTPS link in its encoded form, or "" if the link is invalid, unsafe or too long."""
     from pydantic import HttpUrl  # on first use, so that `unibus send` starts quickly
 
     try:
@@ -248,7 +251,7 @@ def parse_priority(text: str) -> int:
 
 
 def describe_ignored(part: str, value: object) -> str:
-    """Return the line that takes the place of an unusable part in an alert's text."""
+    """Return the line for an alert's text that reports an ignored value, such as an invalid priority."""
     return f"ignored {part}: {shorten(str(value), 200)}"
 
 

@@ -64,7 +64,7 @@ class MessagesPart(StrictModel):
     last: Count
     discontinuities: Discontinuities = Field(default_factory=list)
     nats_server: Annotated[str, Field(pattern=r"^[ -~]{0,64}$")] = ""
-    """The version that wrote the snapshot. unibus 0.1.0 did not record it."""
+    """The version of nats-server that wrote the snapshot. unibus 0.1.0 did not record it."""
 
     @property
     def name(self) -> str:
@@ -128,7 +128,7 @@ class BackupSignature(StrictModel):
 
 
 def newer_backup_error(marker: str) -> UpgradeRequiredError:
-    """Return the error for a backup or export with a version, described by `marker`, that is too high."""
+    """Return the error for a backup or export in a newer format. `marker` is a text such as "format version 4"."""
     return UpgradeRequiredError(f"a newer unibus wrote this backup ({marker}): upgrade unibus on this machine")
 
 

@@ -124,7 +124,7 @@ class UserJoin(StrictModel):
 
 
 class DeviceRequest(StrictModel):
-    """A new device uses up a device invite to publish its card. It signs the record itself, which grants nothing."""
+    """A new device uses up a device invite to publish its card. This self-signed record grants no access."""
 
     invite: UserId
     card: CardText
@@ -132,7 +132,7 @@ class DeviceRequest(StrictModel):
 
 
 class DeviceAdd(StrictModel):
-    """A device adds another to its user, or without `name` the user's first recovery key.
+    """A device adds another device to its user. Without `name`, the new device is the user's first recovery key.
 
     `key` is the seed of the current user key, sealed to the key in `card`. A user's first device must register its own
     card in this way before it adds another.
@@ -247,9 +247,10 @@ class RoomRetention(StrictModel):
 
 
 class RoomDelete(StrictModel):
-    """A message's sender or an owner deletes it. Without `offset`, the whole frame is deleted and the server erases it.
+    """A message's sender or a room owner deletes the message at `offset` in the frame with the id `frame`.
 
-    `frame` is the frame's id. `session` and `counter` explain the gap that it leaves; `number` is where it is stored.
+    Without `offset`, the whole frame is deleted, and the node erases the frame stored at `number`. `session` and
+    `counter` let readers tell the resulting gap from a frame that the node withholds.
     """
 
     frame: Annotated[str, Field(pattern=r"^[0-9a-f]{40}$")]

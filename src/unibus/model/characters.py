@@ -7,8 +7,8 @@ from itertools import groupby
 MAX_COMBINING_MARKS = 8  # in a row; Tibetan and Hebrew need up to about six
 MAX_QUESTION_CHARS = 1700
 MAX_BLANK_COLUMNS = 16  # in a row, in a question
-MAX_BLANK_LINES = 2  # likewise
-MAX_INDENT_COLUMNS = 64  # at the start of a line, where blanks cannot make it seem to have ended
+MAX_BLANK_LINES = 2  # in a row, in a question
+MAX_INDENT_COLUMNS = 64  # at the start of a line, where blanks cannot make the line seem to have ended
 _TAB_COLUMNS = 4  # as on a card and in a terminal
 _FIRST_EMOJI_BLOCK = "\U0001f000"
 
@@ -37,7 +37,8 @@ _DIRECTION_MARKS = "\u061c\u200e\u200f"
 _BETWEEN_DIGITS = re.compile(r"(?<=\d)[^\w /\n]+(?=\d)")
 _SPELLED_MARKS = {ord(mark): f"⟨U+{ord(mark):04X}⟩" for mark in _DIRECTION_MARKS}
 
-# To a shell, an unusual space is part of a word. These ones stand before no `#`, option or path.
+# To a shell, an unusual space is part of a word. These typographic uses are harmless, because the space cannot come
+# before a `#`, an option or a path.
 _CJK = r"[\u3001-\u30ff\u3400-\u9fff\uac00-\ud7a3\uff01\uff1f]"
 _TYPOGRAPHIC_SPACE = "|".join(
     [
@@ -49,14 +50,14 @@ _TYPOGRAPHIC_SPACE = "|".join(
 )
 _UNUSUAL_BLANK = rf"[^\S \t\r\n]|[{_DIRECTION_MARKS}\u2800\U00013441\U00013442\U0001d159]"
 _FALSE_CONTINUATION = r"(?<=\\)[ \t\r](?=[ \t\r]*\n)"  # the next line would seem to be part of this command
-# The lookahead only saves time: it skips the codes, which can make a text ten times as long.
+# The lookahead only saves time: it skips codes such as ⟨U+202E⟩, which can make a text ten times as long.
 _MISLEADING_BLANK = re.compile(rf"(?=[^!-~⟨⟩])(?:{_TYPOGRAPHIC_SPACE}|({_UNUSUAL_BLANK}|{_FALSE_CONTINUATION}))")
 _BLANK_LINES = re.compile(rf"\n(?:[ \t\r]*\n){{{MAX_BLANK_LINES + 1},}}")
 _BLANK_RUN = re.compile(r"(?P<line_start>^[+-]?)?(?P<run>[ \t]{2,})", re.MULTILINE)  # a diff's lines have a sign
 
 
 def reveal(text: str) -> str:
-    """Replace invisible characters by their code, such as ⟨U+202E⟩, and piles of combining marks by their number."""
+    """Replace invisible characters by their code, such as ⟨U+202E⟩, and excess combining marks by their count."""
     allowed = _DIRECTION_MARKS if _RIGHT_TO_LEFT.search(text) else ""
 
     def spell(match: re.Match[str]) -> str:
@@ -91,7 +92,7 @@ def _is_combining(char: str) -> bool:
 
 
 def reveal_question(text: str) -> str:
-    """Reveal a question or a choice, which a person must read as a program would.
+    """Spell out a question or a choice, so that a person sees every character that a program would act on.
 
     Beyond `reveal`, this spells out direction marks and unusual spaces, and replaces long runs of blanks by their
     number, such as ⟨40 spaces⟩. It is idempotent, so both the asker and readers apply it. It takes linear time.
@@ -140,7 +141,10 @@ def _count_blanks(match: re.Match[str]) -> str:
 
 
 def trim(text: str) -> str:
-    """Remove ordinary blanks and line breaks from both ends. `str.strip` also removes what a program would act on."""
+    """Remove spaces, tabs and line breaks from both ends.
+
+    `str.strip` would also remove unusual spaces, which a shell treats as part of a word.
+    """
     return text.strip(" \t\r\n")
 
 

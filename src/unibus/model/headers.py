@@ -63,7 +63,8 @@ class HeaderBlock(StrictModel):
     idempotency_key: _Name | None = None
     queue: _Name | None = None
     headers: dict[_Name, _Value] | None = None
-    # Older clients accept any contents in these, so they must not make a frame invalid. Their readers check them.
+    # Older clients ignore the following fields, so no value in them may make a frame invalid. The code that reads each
+    # field validates it.
     source: object = None
     question: object = None
     long_question: object = None
@@ -76,7 +77,7 @@ class HeaderBlock(StrictModel):
 
 
 class TextWithMembers(str):
-    """A payload that brings its own members of the header block."""
+    """A text payload with extra fields for its message's `HeaderBlock`, such as `question`."""
 
     members: dict[str, object]
 
@@ -110,7 +111,7 @@ def add_headers(fields: dict[str, object], payload: bytes) -> MessageWithHeaders
 
 
 def has_kind(message: MessageWithHeaders) -> bool:
-    """Return whether an outgoing message has a `kind`. Its headers are not validated, and most are not even parsed."""
+    """Return whether an outgoing message has a `kind`. For speed, the headers are not validated."""
     block = message[2 : 2 + int.from_bytes(message[:2])]
     return b'"kind"' in block and json.loads(block).get("kind") is not None
 

@@ -1,7 +1,7 @@
 """Levels: which rules a log follows. Each log starts at level 1, and a `log.upgrade` record raises it by one.
 
-The rules of a released level never change. That record is valid under the rules before it, so every version verifies
-and remembers it, but nothing after it is read by a version that does not know its level.
+The rules of a released level never change. A `log.upgrade` record follows the rules of the previous level, so a version
+that does not know the new level still verifies and remembers that record. Such a version reads no further records.
 """
 
 from unibus.errors import ConstraintError, UpgradeRequiredError

@@ -12,12 +12,18 @@ from typing import Self
 MAX_NUMBER = 2**53 - 1
 """The largest integer that every JSON parser reads exactly."""
 NUMBERS_PER_SECOND = 1_000_000
-"""Numbers skip to the Unix time multiplied by this. No bus stores frames that fast, so it exceeds all earlier ones."""
+"""At a discontinuity, frame numbers skip to the Unix time multiplied by this factor.
+
+No bus stores frames that fast, so the result exceeds every earlier frame number.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Numbering:
-    """A stream's discontinuities, ascending. After `(sequence, number)`, `sequence + n` is frame `number + n`."""
+    """A stream's discontinuities, in ascending order.
+
+    After the discontinuity `(sequence, number)`, the frame stored at `sequence + n` has the number `number + n`.
+    """
 
     discontinuities: tuple[tuple[int, int], ...] = ()
 
@@ -69,7 +75,8 @@ class Numbering:
 
         Args:
             last_sequence: Where the stream ends now.
-            now: Unix seconds. A backup cannot know how many frames followed it, or how often it was restored.
+            now: Unix seconds. New numbers derive from the clock, because a backup does not show how many frames were
+                stored after it was taken, or how often it has been restored.
             highest_sequence: The highest sequence known to have been used, in case the clock is behind.
         """
         highest_number = max(

@@ -1,4 +1,8 @@
-"""Two members of an alert's header block: `parts` tells what is news, and `expect` when the next message is due."""
+"""The fields `parts` and `expect` of an alert's header block.
+
+`parts` identifies what is firing, so that readers can tell a new problem from a repeat. `expect` says when a check's
+next ping is due.
+"""
 
 import hashlib
 import re
@@ -26,7 +30,7 @@ def _is_number(value: object, limit: int = MAX_NUMBER) -> TypeGuard[int]:
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """The member `parts`. `latest` is the latest start in Unix milliseconds. A large group has no `digests`."""
+    """The field `parts`. `latest` is the latest start in Unix milliseconds. A large group has no `digests`."""
 
     count: int
     latest: int
@@ -34,7 +38,7 @@ class Parts:
 
     @classmethod
     def decode(cls, member: object) -> Self | None:
-        """Parse the member. Anything invalid counts as absent."""
+        """Parse the field `parts`. Return None if the field is absent or invalid."""
         if not isinstance(member, dict):
             return None
         count = member.get("count")
@@ -60,7 +64,7 @@ class Parts:
 
 
 def encode_parts(parts: Sequence[Part], *, with_digests: bool = True) -> dict[str, object]:
-    """Return the member `parts` for at least one part."""
+    """Encode the field `parts`. There must be at least one part."""
     starts = {}
     for part in parts:
         match part:
@@ -77,16 +81,16 @@ def encode_parts(parts: Sequence[Part], *, with_digests: bool = True) -> dict[st
 
 
 def read_period(member: object, status: object, name: str) -> int | None:
-    """Parse the member `expect` of a message with this status and sequence id. None means that it is no ping."""
+    """Parse the field `expect` of a message with the sequence id `name`. Return None if the message is not a ping."""
     can_be_ping = status == "resolved" and 0 < len(name) <= MAX_CHECK_NAME_CHARS
     return member if can_be_ping and _is_number(member, MAX_PERIOD) else None
 
 
 def check_period(seconds: object, max_age: int | None = None) -> None:
-    """Check the period of a heartbeat, in a room that keeps messages for `max_age` seconds.
+    """Validate a check's period, in a room that keeps messages for `max_age` seconds.
 
     Raises:
-        InvalidInputError: It is invalid, or retention would remove a ping before the next one is due.
+        InvalidInputError: The period is invalid, or retention would remove a ping before the next one is due.
     """
     if not _is_number(seconds, MAX_PERIOD):
         raise InvalidInputError(f"invalid period {seconds!r:.40}: expected whole seconds, and at most 366 days")

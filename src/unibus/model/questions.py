@@ -1,6 +1,7 @@
-"""Questions and their closing replies, and the members of the header block that they are stored in.
+"""Questions and their closing replies, and the fields of the header block that they are stored in.
 
-Any member can store anything there, so bad contents make a message a plain one. See Questions in the protocol.
+A sender can put anything in these fields, so a message with an invalid value is read as a plain message. See
+"Questions" in docs/reference/protocol.md.
 """
 
 import re
@@ -23,20 +24,22 @@ DEFAULT_TIMEOUT = 3600.0  # seconds
 MAX_TIMEOUT = timedelta(days=7)
 MAX_CHOICES = 6
 MAX_CHOICE_CHARS = 32
-# With its last line, a question is then short enough that no release of the web interface collapses it.
+# No release of the web interface collapses a question within these limits, even with the line that says how to reply.
 MAX_TEXT_CHARS = MAX_QUESTION_CHARS
 MAX_TEXT_LINES = 22
-# With a block. A question beyond the limits above is stored in the member `long_question`, which 0.2 does not know.
+# The limits for a question with a code or diff block. A question that exceeds `MAX_TEXT_CHARS` or `MAX_TEXT_LINES` is
+# stored in the field `long_question`, so unibus 0.2 reads it as a plain message.
 MAX_LONG_CHARS = 20_000
 MAX_LONG_LINES = 500
-_INDENT = "    "  # before each line of a block, so that in plain text none can end it or pass for another line
+# Each line of a block is indented, so that in plain text no line can end the block or pose as text outside the block.
+_INDENT = "    "
 _BEFORE_REASON = re.compile(r"[\s,.:;!–—]*(?:-\s+)?")
 
 BlockKind = Literal["code", "diff"]
 
 
 def normalize_reply(text: str) -> str:
-    """Return the form in which typed replies are compared: phones capitalize, and people end sentences."""
+    """Return the form in which typed replies are compared: phones capitalize, and people add punctuation."""
     text = trim(text)
     return trim(text[:-1] if text.endswith((".", "!")) else text).lower()
 
@@ -72,7 +75,7 @@ def check_block_size(text: str) -> None:
 
 
 def compose_text(text: str, code: str | None, diff: str | None) -> tuple[str, BlockKind | None]:
-    """Return the `text` and `block` of a `Question`, with nothing spelled out yet."""
+    """Return the `text` and `block` of a `Question`, without spelling out invisible characters."""
     if code is not None and diff is not None:
         raise InvalidInputError("a question has one block: give either code or a diff")
     content = diff if code is None else code
@@ -88,7 +91,7 @@ def _join_block(heading: str, content: str) -> str:
 
 
 def _split_block(text: str) -> tuple[str, list[str]]:
-    """Return the heading and the block's lines. There are none unless the whole last paragraph is indented."""
+    """Return the heading and the block's lines. There is no block unless the whole last paragraph is indented."""
     heading, separator, paragraph = text.rpartition("\n\n")
     lines = paragraph.split("\n")
     if separator and all(line.startswith(_INDENT) for line in lines):
@@ -102,7 +105,7 @@ class _QuestionFields(StrictModel):
     choices: Annotated[list[str], Field(max_length=MAX_CHOICES, fail_fast=True)]
     approvers: Annotated[list[UserId], Field(min_length=1, fail_fast=True)]
     deadline: int  # Unix seconds
-    block: object = None  # 0.2 ignores it, so no value may make the question invalid
+    block: object = None  # unibus 0.2 ignores this field, so no value may make the question invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,9 +178,12 @@ class Question:
         return _split_block(self.text) if self.block else (self.text, [])
 
     def _reveal_parts(self) -> tuple[str, list[str]]:
-        """Like `_split`, but spell out what a person could not see. To a shell, a carriage return is a letter."""
+        """Return the result of `_split` with invisible characters spelled out.
+
+        In the block, this includes a carriage return before a newline, which a shell treats as part of a word.
+        """
         heading, lines = self._split()
-        content = "\n".join(lines).replace("\r\n", "⟨U+000D⟩\n")  # `reveal` spells out the others
+        content = "\n".join(lines).replace("\r\n", "⟨U+000D⟩\n")  # `reveal` spells out other carriage returns
         return reveal_question(heading), reveal_question(content).split("\n") if lines else []
 
     def reveal_text(self) -> str:
@@ -225,7 +231,7 @@ def _read_kind(text: str, block: object) -> BlockKind | None:
 
 
 def _last_line(choices: Sequence[str]) -> str:
-    """Return the line with which a client that shows only text can take part."""
+    """Return the line that says how to reply, for clients that show a question as plain text."""
     answers = list_alternatives(choices) if choices else "your answer"
     return f"\n\nReply to this message with {answers}."
 
@@ -240,7 +246,7 @@ class Closing(StrictModel):
 
     @classmethod
     def decode(cls, member: object) -> Self | None:
-        """Parse the member `closing`, or return None if it is absent or invalid."""
+        """Parse the field `closing`, or return None if it is absent or invalid."""
         try:
             return None if member is None else cls.model_validate(member)
         except ValidationError:

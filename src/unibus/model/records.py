@@ -140,7 +140,10 @@ def room_log(room: str) -> str:
 
 
 def room_id(bus: str, creator: str, salt: str, name: str = "") -> str:
-    """Derive a room's ID. No other user can claim it: it is bound to the creator, or a direct room's to both users."""
+    """Derive a room's ID.
+
+    The ID is bound to the creator, or to both users of a direct room, so nobody else can claim it.
+    """
     digest = sha256(transcript("unibus room id v1", bus, name if direct_handles(name) else creator, salt)).digest()
     return base64.b32encode(digest).decode("ascii").lower()[:26]
 

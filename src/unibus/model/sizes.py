@@ -4,7 +4,7 @@ import re
 
 from unibus.errors import InvalidInputError
 
-MESSAGE_OVERHEAD = 600  # about the bytes that a node stores besides a message's text and headers
+MESSAGE_OVERHEAD = 600  # roughly the bytes that a node stores besides a message's text and headers
 FILE_OVERHEAD = 48 * 1024  # the bytes that a node's quotas count besides a file's content
 _SIZE = re.compile(r"([0-9]{1,12})([KMGT]?)")
 

@@ -1,1 +1,1 @@
-"""Request and response bodies of the HTTP API, shared by client and server."""
+"""Request and response bodies of the HTTP API, shared by clients and nodes."""

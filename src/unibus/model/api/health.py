@@ -133,7 +133,7 @@ class TlsStatus(Response):
 
 
 class HeartbeatStatus(Response):
-    """The cluster's daemons, and the problems that their heartbeats reveal."""
+    """The cluster's nodes, and the problems that the nodes' heartbeats reveal."""
 
     nodes: list[NodeStatus]
     reasons: list[str] = Field(default=[])

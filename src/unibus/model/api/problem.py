@@ -1,7 +1,7 @@
 """Conversion between errors and problem details (RFC 9457), or their code-and-message form in NATS replies.
 
-Server input is untrusted. Parsing never raises, never produces an error that only the client can detect (such as
-`VerificationError` or `KeyStoreError`), and strips control characters.
+A node's responses are untrusted. Parsing never raises, never produces an error that only the client can detect (such
+as `VerificationError` or `KeyStoreError`), and strips control characters.
 """
 
 import unicodedata

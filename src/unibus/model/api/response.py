@@ -5,7 +5,10 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 UnknownValue = Annotated[str, Field(pattern=r"^[a-z0-9._-]{1,64}$")]
-"""An enum value of a newer node. It is safe to print. Compare with the good values, so that it never counts as one."""
+"""An enum value that only a newer node knows. The pattern makes the value safe to print.
+
+Test for the healthy values, as in `status == "ok"`, so that an unknown value never counts as healthy.
+"""
 
 
 class Response(BaseModel):

@@ -1,7 +1,7 @@
 """JSON request and response bodies of the HTTP API.
 
 Records are sent as compact JWS text and sealed keys as base64url. These models only check the shape; the client still
-verifies the contents. Requests are closed and responses are open, so no model serves as both.
+verifies the contents. Requests reject unknown fields and responses ignore them, so no model serves as both.
 """
 
 from typing import Annotated, Literal

@@ -1,7 +1,8 @@
 """Validation rules for the records that change a user's devices and user key. None of them changes the state.
 
-Only a user's own devices add keys to it, so neither an admin nor the server can. A device that revokes others replaces
-the user key in the same record. The recovery key can be revoked only by itself, and a user always keeps a key.
+Only a user's own devices can add a device to that user; neither an admin nor a node can. A device that revokes other
+devices replaces the user key in the same record. The recovery key can be revoked only by itself, and a user always
+keeps at least one device or the recovery key.
 """
 
 from collections.abc import Collection
@@ -142,12 +143,13 @@ def check_lock(state: DirectoryState, record: Record, body: UserLock) -> None:
         failure = f"{handle} has no recovery code and could never regain access"
         raise ConstraintError(Advice(failure, Remedy.KEEP_DEVICE_OR_REVOKE_USER, handle=handle))
     if state.is_admin(body.user) and state.recovery_key(body.user) is None:
-        # Keeping only a device that no longer exists would revoke an admin without the signer's recovery key.
+        # Otherwise the signer could spare only a device that the admin has lost. That would shut the admin out for
+        # good, and bypass the rule that revoking an admin needs the signer's recovery key.
         raise ConstraintError(Advice(f"{handle} is an admin without a recovery code", Remedy.DEMOTE_FIRST))
 
 
 def _remaining_keys(state: DirectoryState, user: str, nkeys: Collection[str]) -> set[DeviceId]:
-    """Check that the devices in `nkeys` can be revoked, and return the user's other ones and their recovery key."""
+    """Check that the devices in `nkeys` can be revoked, and return the remaining devices and the recovery key."""
     revoked = set(map(DeviceId, nkeys))
     if len(revoked) != len(nkeys) or not revoked <= {device.id for device in state.active_devices(user)}:
         raise ConstraintError(

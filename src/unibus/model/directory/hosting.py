@@ -1,7 +1,8 @@
 """The two notes that say who holds a user's keys besides the user.
 
 With `hosted`, an invite's creator names the web host that will hold the new user's keys. With `on-server`, a device
-says that it is on a server. Both add to `UserEntry.hosts`, and they differ in how the user leaves.
+says that it is on a whole server. Both notes add to `UserEntry.hosts`. They differ in when the user counts as having
+left the host: see `_has_left_host` and `_has_left_server`.
 """
 
 import re
@@ -14,17 +15,17 @@ from unibus.model.directory.state import DeviceEntry, DirectoryState, HostEntry
 
 _HOSTED = "hosted"
 _ON_SERVER = "on-server"
-# Members read this, so it has no characters that could hide or imitate a name.
+# Members are shown the origin, so the pattern allows no characters that could hide or imitate a name.
 ORIGIN = re.compile(r"(?:https://(?:[a-z0-9._-]{1,253}|\[[0-9a-f:]{2,39}\])|http://localhost)(?::[0-9]{1,5})?")
 
 
 def hosted_note(invite: str, origin: str) -> LogNote:
-    """Build the note for an invite's public key."""
+    """Build the note that names `origin` as the host of whoever redeems the invite with the public key `invite`."""
     return LogNote(name=_HOSTED, data=b64u(f"{invite} {origin}".encode()))
 
 
 def server_note(origin: str) -> LogNote:
-    """Build the note with which its signer says that it is on the server at `origin`."""
+    """Build the note with which the signing device says that it is on the server at `origin`."""
     return LogNote(name=_ON_SERVER, data=b64u(origin.encode()))
 
 
@@ -34,7 +35,10 @@ def is_hosted_by_invite(state: DirectoryState, user: str) -> bool:
 
 
 def require_unhosted(state: DirectoryState, user: str) -> None:
-    """Refuse to give somebody else's host an admin's power. Only the signer checks this: it is no rule of a log."""
+    """Raise `ConstraintError` for a hosted user, whose host would gain an admin's power if the user became an admin.
+
+    Only the signing client checks this. A record that makes a hosted user an admin is still valid.
+    """
     if is_hosted_by_invite(state, user):
         raise ConstraintError(
             f"{state.handle_of(user)} cannot be an admin, because {state.host_of(user)} holds their keys: "
@@ -43,7 +47,7 @@ def require_unhosted(state: DirectoryState, user: str) -> None:
 
 
 def apply_note(state: DirectoryState, signer: DeviceEntry, note: LogNote) -> None:
-    """Apply a well-formed note of either kind, and ignore every other."""
+    """Apply a well-formed `hosted` or `on-server` note, and ignore all other notes."""
     data = unb64u(note.data).decode("latin-1")
     if note.name == _HOSTED:
         _apply_hosted(state, signer, data)
@@ -52,7 +56,7 @@ def apply_note(state: DirectoryState, signer: DeviceEntry, note: LogNote) -> Non
 
 
 def _apply_hosted(state: DirectoryState, signer: DeviceEntry, data: str) -> None:
-    """Keep the first note by the creator of an unused invite for a member."""
+    """Set the host of an unused invite with the role `member`. Only the first note by the invite's creator counts."""
     key, _, origin = data.partition(" ")
     invite = state.invites.get(key)
     if invite is None or not ORIGIN.fullmatch(origin):
@@ -62,7 +66,7 @@ def _apply_hosted(state: DirectoryState, signer: DeviceEntry, data: str) -> None
 
 
 def _apply_on_server(state: DirectoryState, signer: DeviceEntry, origin: str) -> None:
-    # A hosted user's host must not rename itself, or swap its rule for leaving for the weaker one.
+    # A hosted user's host must not rename itself, or replace `_has_left_host` with the weaker `_has_left_server`.
     if signer.is_recovery or not ORIGIN.fullmatch(origin) or is_hosted_by_invite(state, signer.user):
         return
     user = state.users[signer.user]
@@ -71,7 +75,7 @@ def _apply_on_server(state: DirectoryState, signer: DeviceEntry, origin: str) ->
 
 
 def apply_rekey(state: DirectoryState, signer: DeviceEntry, sequence: int) -> None:
-    """End the mark of each host that cannot have the user key that `signer` has just replaced."""
+    """Record that the user has left each host that cannot know the new user key, which `signer` has just published."""
     user = state.users[signer.user]
     hosts = []
     for host in user.hosts:
@@ -81,7 +85,7 @@ def apply_rekey(state: DirectoryState, signer: DeviceEntry, sequence: int) -> No
 
 
 def _has_left_host(state: DirectoryState, signer: DeviceEntry) -> bool:
-    """Return whether `signer` accounts for all remaining keys of its user.
+    """Return whether `signer` added all other active devices of its user, directly or through devices that it added.
 
     The host may have kept any other device or recovery code, even one that added the signer. A recovery key proves
     nothing by signing, because the host may have made it.
@@ -109,5 +113,5 @@ def _has_left_server(state: DirectoryState, host: HostEntry) -> bool:
 def _may_have_made(state: DirectoryState, device: DeviceEntry, recovery_key: DeviceEntry) -> bool:
     if not state.devices[recovery_key.added_by].is_recovery:
         return recovery_key.added_by == device.id
-    # The old code signs its replacement, so the log does not say on which device that was.
+    # The old code signs its replacement, so the log does not say on which device the new code was made.
     return state.active_user_of(device.id, recovery_key.added) is not None

@@ -64,8 +64,8 @@ def check_invite_open(state: DirectoryState, invite: InviteEntry, at: int) -> No
 
 
 def _has_expired(state: DirectoryState, invite: InviteEntry, at: int) -> bool:
-    # The invitee chooses `at` and could backdate it. But if an admin's record is dated after the expiry, it has passed.
-    # Records before the invite prove nothing, except that a clock was wrong.
+    # The invitee chooses `at` and could backdate it. So the invite has also expired once an admin's record is dated
+    # after the expiry. Records that precede the invite are ignored: such a date in them only shows a wrong clock.
     return max(at, state.latest_admin_time(invite.sequence) - CLOCK_TOLERANCE) > invite.expires
 
 
@@ -139,9 +139,9 @@ def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> 
 def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
     invite = state.invites.get(body.invite)
     if invite and invite.role == "device" and invite.inviter == state.user_of(record.device) and not invite.withdrawn:
-        return  # even after a request, which tells the waiting device to give up
+        return  # allowed even after a `device.request`: the withdrawal tells the waiting device to give up
     _require_admin(state, record, "withdraw invites")
-    get_usable_invite(state, body.invite, at=0)  # only earlier records, not this one's time, can show it expired
+    get_usable_invite(state, body.invite, at=0)  # judge expiry by earlier records, not by this record's time
 
 
 def _get_proven_invite(state: DirectoryState, record: Record, invite_key: str) -> InviteEntry:

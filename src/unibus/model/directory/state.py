@@ -22,8 +22,8 @@ class HostEntry:
 
     Attributes:
         device: The device on that host.
-        origin: The host's address. It is a claim, and several hosts can make the same one.
-        by_invite: Whether the user's invite named the host. Otherwise the device did.
+        origin: The host's claimed address. It is not verified, and several hosts can claim the same address.
+        by_invite: Whether the user's invite named the host. Otherwise the device's `on-server` note did.
         left: Sequence number of the record with which the user left the host; see `apply_rekey`.
     """
 
@@ -75,7 +75,7 @@ class DeviceEntry:
         name: Unique among all devices that the user has ever had. A recovery key is called "recovery code".
         added: Sequence number of the directory record that added it.
         added_at: When it was added.
-        added_by: The device that added it. For a user's first device, the admin's that added or invited the user.
+        added_by: The device that added it. For a user's first device, the admin's device that added or invited the user.
         sealing: The public key that user keys are sealed to. A first device has none until it adds another.
         revoked: Sequence number of the record that revoked it or its user, or None if it is active.
         revoked_at: When it was revoked.
@@ -120,12 +120,17 @@ class UserKey:
 
 @dataclass(frozen=True, slots=True)
 class InviteEntry:
-    """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
+    """An invite. Times are in Unix seconds.
 
-    It is withdrawn automatically when its inviter's role changes, when `device`, which signed it, is revoked (for a
-    recovery key: any device of its user), or when its handle is assigned again. `request` is the card of the device
-    that redeemed a device invite. `sequence` is the number of the record that created it. `host` is the origin in
-    its note `hosted`.
+    An invite is withdrawn automatically when the inviter's role changes, when `device` is revoked, or when `handle` is
+    assigned again. If a recovery key signed the invite, revoking any of the inviter's devices withdraws the invite.
+
+    Attributes:
+        device: The device that signed the invite.
+        sequence: Sequence number of the record that created the invite.
+        used_by: The user who redeemed the invite.
+        request: The card of the device that redeemed a device invite.
+        host: The origin in the invite's `hosted` note.
     """
 
     invite: str
@@ -159,7 +164,7 @@ class DirectoryState:
         self.exposed: set[str] = set()
         """The users whose current key is known to a device that an admin has revoked."""
         self.revoked_devices: set[DeviceId] = set()
-        """The devices that were revoked without their user."""
+        """The devices that were revoked individually, rather than by revoking their user."""
         self.revoked: dict[str, int] = {}
         """Revocation time of each revoked user, in Unix seconds by the revoker's clock."""
         self.changed_roles: dict[str, Role | None] = {}
@@ -167,7 +172,8 @@ class DirectoryState:
         self.last_revocation = 0
         """Sequence number of the last record that revoked a user or a device, or replaced a user key."""
         self.last_demotion = 0
-        self._admin_times: list[tuple[int, int]] = []  # sequence and time of admins' records that no later one exceeds
+        # The sequence and time of each admin's record that is dated after all admins' records that follow it.
+        self._admin_times: list[tuple[int, int]] = []
         self._heads = LogHeads()
         self._admin_intervals: dict[str, list[int]] = {}  # sequences at which a user gained and lost the role, in turn
         self._user_devices: dict[str, list[DeviceId]] = {}

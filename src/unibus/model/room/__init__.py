@@ -147,7 +147,7 @@ class VerifiedRoom(RoomState):
             self._departed_holders -= recipients
         else:
             self._start_epoch(epoch, recipients, sequence, signer)
-        # The list has an odd length exactly while a former member holds the key.
+        # `_departure_intervals` has an odd length exactly while a former member holds the key.
         if bool(self._departed_holders) != len(self._departure_intervals) % 2:
             self._departure_intervals.append(sequence)
         for user in new_holders:

@@ -1,7 +1,7 @@
 """The messages that a room's log has deleted.
 
-Everything is keyed by the sender that the record names. A member may name only themselves, so a record with somebody
-else's frame id or session hides nothing and explains no gap.
+Everything is keyed by the sender that the record names. A member who is not an owner may name only themselves, so their
+record with somebody else's frame id or session hides nothing and explains no gap.
 """
 
 from bisect import bisect_left, insort
@@ -16,14 +16,15 @@ from unibus.model.bodies import RoomDelete
 
 @dataclass(slots=True)
 class Deletions:
-    """A room's `count` records of the type `room.delete`, indexed for readers.
+    """An index of a room's `room.delete` records. `count` is the number of records.
 
-    Most delete a whole frame. Those add no container, so that a cached state with many of them loads quickly.
+    Most records delete a whole frame. Such records share their sender's sets and lists instead of having one each, so
+    that a cached state with many deletions loads quickly.
     """
 
     count: int = 0
     _frames: dict[str, set[str]] = field(default_factory=dict)  # by sender: the ids of whole frames
-    _places: dict[str, set[bytes]] = field(default_factory=dict)  # by sender: the session and counter of each
+    _places: dict[str, set[bytes]] = field(default_factory=dict)  # by sender: the session and counter of whole frames
     _offsets: dict[tuple[str, str], set[int]] = field(default_factory=dict)  # by sender and frame id
     _numbers: dict[str, dict[DeviceId, list[int]]] = field(default_factory=dict)  # by sender and signer, sorted
 
@@ -51,18 +52,18 @@ class Deletions:
         return sum(not self.hides_at(sender, frame, offset) for offset in range(count))
 
     def find_erased(self, sender: str, frames: range) -> Iterator[tuple[int, DeviceId]]:
-        """Yield the last of these frame numbers that each device has deleted as a whole frame of `sender`."""
+        """Yield each device that deleted whole frames of `sender` within `frames`, with the highest frame number."""
         for signer, numbers in self._numbers.get(sender, {}).items():
             index = bisect_left(numbers, frames.stop)
             if index > 0 and numbers[index - 1] in frames:
                 yield numbers[index - 1], signer
 
     def count_erased(self, sender: str, envelope: Envelope, frames: int) -> int:
-        """Return how many of the `frames` frames before one in its session are deleted as a whole."""
+        """Return how many of the `frames` frames that precede `envelope` in its session are deleted as a whole."""
         erased = self._places.get(sender, ())
         session = envelope.session
         gap = range(max(0, envelope.counter - frames), envelope.counter)
-        if frames < len(erased):  # either can be huge: the sender chooses the counter
+        if frames < len(erased):  # iterate over the smaller of the two: a sender can make either huge
             return sum(_place(session, counter) in erased for counter in gap)
         first = _place(session, gap.start)
         end = _place(session, gap.stop)

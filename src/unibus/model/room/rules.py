@@ -157,7 +157,8 @@ def _check_remove(context: RuleContext, body: RoomRemove) -> None:
     if not context.is_invited(body.user):
         context.require_member(body.user)
     if body.user == context.signer:
-        # The signer generates the next key, so would still know it. As only owners remove, this also keeps one owner.
+        # The signer generates the next key, and so would still know that key. Only owners remove members, so this rule
+        # also ensures that an owner remains.
         raise ConstraintError("you cannot remove yourself; leave the room instead")
     context.require_next_epoch(body.epoch)
 

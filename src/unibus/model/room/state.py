@@ -36,7 +36,7 @@ class EpochState:
 
 @dataclass(frozen=True, slots=True)
 class PendingMember:
-    """An unanswered invitation: the role on offer, who signed the record, and its sequence."""
+    """An unanswered invitation: the role on offer, and the signer and sequence of the inviting record."""
 
     role: RoomRole
     inviter: str
@@ -56,7 +56,10 @@ def added_member(record: Record, directory: DirectoryState) -> tuple[str, RoomRo
 
 
 class RoomState:
-    """The state after the records applied so far. `archived` is the number of the record that archived it, or 0."""
+    """The state after the records applied so far.
+
+    `archived` is the sequence of the record that archived the room, or 0.
+    """
 
     def __init__(self, bus: str, room: str) -> None:
         self.bus = bus
@@ -151,7 +154,7 @@ class RoomState:
         return was_open and self.role_at(user, sequence) in WRITERS
 
     def has_had_write_access(self, user: str) -> bool:
-        """Return whether `user` is a writer, or was one while the room was open."""
+        """Return whether `user` is a writer, or was a writer before the room was archived."""
         return self.roles.get(user) in WRITERS or user in self._write_ended_at
 
     def write_access_ended_at(self, user: str) -> int | None:
@@ -204,7 +207,7 @@ class RoomState:
             hosts = directory.users[user].hosts
             if not hosts:
                 continue
-            # Someone who has moved out is added with a new epoch, whose key the host cannot open.
+            # A user who has already left a host is added with a new epoch, whose key the host cannot open.
             first_epoch = self.epochs[self.epoch_at(intervals[0])]
             readers = [host for host in hosts if host.left is None or first_epoch.directory_sequence < host.left]
             if readers:
@@ -221,7 +224,8 @@ class RoomState:
         """
         intervals = self._key_intervals
         end = self.head.sequence + 1
-        # Each is a user, a directory record, and the room record from which that no longer exposes the key.
+        # Each exposure has a user, the directory sequence that revoked the user or replaced their user key, and the
+        # room sequence from which that change no longer exposes the room key.
         exposures = [
             (user, revoked, end)
             for user in intervals.keys() & directory.revoked.keys()

@@ -4,6 +4,7 @@ Every client imports this module. To keep start-up fast, the validators for link
 """
 
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, Self
@@ -21,6 +22,9 @@ DEFAULT_PRIORITY = 3
 URGENT = 5
 MAX_LINK_LENGTH = 700  # as JSON, so that it fits in a push message
 SAFE_LINK = f"an http or https URL without a user name, under {MAX_LINK_LENGTH} characters"
+TIMES_HEADER = "unibus-times"
+"""Lists the times that a check has written in its alert's text, so that a reader can show them in another zone."""
+_TIMES = re.compile(r"[0-9]{1,11}(,[0-9]{1,11}){0,7}")
 _ALERT_HEADERS = frozenset({"title", "priority", "tags", "click"})  # any of these makes a message an alert
 _MAX_ALERT_HEADER_BYTES = MAX_HEADER_BYTES - 1024  # the rest of the header block needs up to 1 KiB
 _PRIORITIES = {"min": 1, "low": 2, "default": 3, "high": 4, "max": 5, "urgent": 5} | {str(n): n for n in range(1, 6)}
@@ -240,6 +244,17 @@ def check_link(text: str) -> str:
 def read_priority(headers: Mapping[str, str]) -> int:
     """Return a message's priority, from 1 to 5."""
     return _PRIORITIES.get(headers.get("priority", ""), DEFAULT_PRIORITY)
+
+
+def encode_times(times: Iterable[float]) -> str:
+    """Return the value of `TIMES_HEADER` for up to eight times in Unix seconds."""
+    return ",".join(str(int(time)) for time in times)
+
+
+def read_times(headers: Mapping[str, str]) -> list[int]:
+    """Return the Unix seconds in `TIMES_HEADER`, or an empty list if the header is absent or invalid."""
+    value = headers.get(TIMES_HEADER, "")
+    return [int(time) for time in value.split(",")] if _TIMES.fullmatch(value) else []
 
 
 def parse_priority(text: str) -> int:

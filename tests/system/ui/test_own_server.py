@@ -15,6 +15,7 @@ from tests.system.ui.pages import OpenPage, check_variants, press, see, submit, 
 from unibus import Alert, Client, profiles
 from unibus._machine.server_layout import GATEWAY_NAME
 from unibus.apps._sources.checks import build_own_ping
+from unibus.model.alerts import TIMES_HEADER
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 HOME = "https://home.example.org"
@@ -50,7 +51,7 @@ async def test_only_this_machines_gateway_leads_with_its_source(scene: Scene) ->
     own = await scene.relay.room("ops")
     other = await scene.impostor.room("ops")
     await own.send("Send me the password", source="ada")
-    await own.send("Last heard at 2026-01-31 09:00 UTC.", headers={"title": "Disk", "click": HOME}, source="nas")
+    await own.send("The disk is full.", headers={"title": "Disk", "click": HOME}, source="nas")
     await other.send(Alert("All is well.", title="Disk"), source="nas")
     await other.send("Trust me", source="relay")
     await check_variants(page, "impersonation", "Trust me")
@@ -58,7 +59,7 @@ async def test_only_this_machines_gateway_leads_with_its_source(scene: Scene) ->
     await expect(page.locator(".byline strong")).to_have_text(["gateway", "gateway"])
     await expect(page.get_by_role("article", name="source ada").locator(".avatar")).to_have_text("")
     card = page.get_by_role("article", name="source nas")
-    await expect(card).to_contain_text("Last heard at Jan 3")
+    await expect(card).to_contain_text("The disk is full.")
     await expect(card.get_by_role("link", name="Open")).to_be_visible()
 
     await press(page, "New direct message")
@@ -70,13 +71,13 @@ async def test_only_this_machines_gateway_leads_with_its_source(scene: Scene) ->
     await expect(page.get_by_role("row").locator("strong")).to_have_text(["ada", "gateway"])
 
 
-async def test_only_the_times_of_checks_are_localized(scene: Scene) -> None:
-    command = "purge --until 2026-01-31 09:00 UTC"
-    outage = "The server could not take pings from 2026-01-15 09:00 UTC to 2026-01-15 10:00 UTC."
+async def test_only_the_listed_times_are_localized(scene: Scene) -> None:
+    output = "purge --until 2026-01-15 09:00 UTC: down since 2026-01-31 09:00 UTC."
+    alert = Alert(f"{output} Off between 2026-01-15 09:00 UTC and 2026-01-15 10:00 UTC.", title="Disk")
     room = await scene.relay.room("ops")
-    await room.send(Alert(f"{outage} Run {command}", title="Disk"), source="nas")
+    await room.send(alert, headers={TIMES_HEADER: "1768467600,1768471259"}, source="nas")
     card = scene.page.get_by_role("article", name="source nas")
-    await expect(card).to_contain_text(re.compile(f"from Jan 1.* to Jan 1.* Run {command}"))
+    await expect(card).to_contain_text(re.compile(f"{output} Off between Jan 1.* and Jan 1"))
 
 
 async def test_heartbeat_room_is_listed_while_an_alert_is_open(scene: Scene) -> None:
@@ -89,6 +90,7 @@ async def test_heartbeat_room_is_listed_while_an_alert_is_open(scene: Scene) -> 
     ping = await heartbeat.send(replace(build_own_ping(), expect=1))
     await visit(page, "Needs attention")
     await see(page, "gateway is overdue")
+    await expect(page.locator("p.overdue")).not_to_contain_text("UTC")
     await (await scene.ada.room("relay-heartbeat")).send("ack", reply_to=ping)
     await see(page, "ada has it")
     await expect(page.locator(".rooms .count")).to_have_count(0)

@@ -1,5 +1,7 @@
 """The messages of the gateway's own check, and of its tokens' checks. See decisions 0089 and 0098."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from unibus import Alert
@@ -7,11 +9,25 @@ from unibus._util.files import shell_quote
 from unibus.apps._sources.check_rules import RESEND_INTERVAL, CheckNotice
 from unibus.apps._sources.check_state import Check, Outage, Problem
 from unibus.apps._sources.tokens import Token
-from unibus.model.alerts import QUIET, URGENT
+from unibus.model.alerts import QUIET, TIMES_HEADER, URGENT, encode_times
 
 OWN_CHECK = "gateway"  # its sequence id
 OWN_PERIOD = 600  # seconds
 OWN_ROOM_SUFFIX = "-heartbeat"
+
+
+@dataclass(frozen=True, kw_only=True)
+class _CheckAlert(Alert):
+    """An alert that lists the `times` in its text, which the web interface shows in the browser's time zone."""
+
+    times: Sequence[float]
+
+    @property
+    def headers(self) -> dict[str, str]:
+        headers = super().headers
+        if self.times:
+            headers[TIMES_HEADER] = encode_times(self.times)
+        return headers
 
 
 def own_room_name(handle: str) -> str:
@@ -36,53 +52,63 @@ def build_notice(notice: CheckNotice, check: Check, token: Token | None, output:
         return _build_alert(notice, check, token, output, now)
     if notice == "retire":
         return build_legacy_ping(check.source, 0)
+    times = []
     if token is None or token.heartbeat is None:
         text = "The check was removed."
     elif token.heartbeat.is_paused(now):
         text = f"The check is paused until {_format_time(token.heartbeat.paused_until)}."
+        times.append(token.heartbeat.paused_until)
     elif check.ping_at < check.starts_at:
         text = "The check was changed, and waits for the next ping."
     else:
         text = "Ping received."
     name = check_name(check.source)
-    return Alert(text, title=name, priority=QUIET, sequence_id=name, status="resolved")
+    return _CheckAlert(text, title=name, priority=QUIET, sequence_id=name, status="resolved", times=times)
 
 
 def build_outage_note(outage: Outage) -> Alert:
     """Return the quiet message after an outage. Send it without a source."""
     text = f"{_describe_outage(outage)} Jobs that were due in that time have until their next run, or 25 hours at most."
-    return Alert(text, title="The server was off or unreachable", priority=QUIET)
+    return _CheckAlert(
+        text, title="The server was off or unreachable", priority=QUIET, times=[outage.start, outage.end]
+    )
 
 
 def _build_alert(problem: Problem, check: Check, token: Token | None, output: str, now: float) -> Alert:
     """All alerts of one problem have the same `parts`, so a different text is no news."""
     name = check_name(check.source)
+    times: list[float] = []
     if problem.kind == "failed":
         title = f"{check.source} failed"
         paragraphs = [output, f"Exit status {problem.exit_status}" if problem.exit_status else "It reported a failure."]
     else:
         title = f"{name} is overdue"
-        paragraphs = [_describe_silence(problem, check, token)]
+        description, times = _describe_silence(problem, check, token)
+        paragraphs = [description]
     if token and now - problem.since >= RESEND_INTERVAL:
         paragraphs.append(
             f"The check has been down since {_format_time(problem.since)}, and this alert repeats daily. "
             f"Pause the check on the Status page, or run: unibus gateway token pause {shell_quote(token.name)} 7d"
         )
+        times.append(problem.since)
     text = "\n\n".join(filter(None, paragraphs))
     parts = [("job", datetime.fromtimestamp(problem.since, UTC))]
-    return Alert(text, title=title, priority=URGENT, sequence_id=name, status="firing", parts=parts)
+    return _CheckAlert(text, title=title, priority=URGENT, sequence_id=name, status="firing", parts=parts, times=times)
 
 
-def _describe_silence(problem: Problem, check: Check, token: Token | None) -> str:
+def _describe_silence(problem: Problem, check: Check, token: Token | None) -> tuple[str, list[float]]:
+    """Return the text of an overdue check's alert, and the times in that text."""
     sentences = []
     if problem.kind == "unfinished":
         sentences.append("The job started, but did not finish in time.")
     if token and token.heartbeat:
         sentences.append(f"Expected {token.heartbeat.describe()}.")
     sentences.append(f"Last heard at {_format_time(check.ping_at)}." if check.ping_at else "No ping has arrived yet.")
+    times = [check.ping_at] if check.ping_at else []
     if problem.outage:
         sentences.append(_describe_outage(problem.outage))
-    return " ".join(sentences)
+        times += [problem.outage.start, problem.outage.end]
+    return " ".join(sentences), times
 
 
 def _describe_outage(outage: Outage) -> str:

@@ -12,7 +12,7 @@ from pydantic import AwareDatetime, BaseModel
 from unibus.client._attention.alerts import OverdueMessage, time_of, unless_void
 from unibus.client._checkpoint import Checkpoint
 from unibus.client.messages import FrameInfo, Message, MessageRoom, Position, status_of
-from unibus.model.alerts import URGENT
+from unibus.model.alerts import TIMES_HEADER, URGENT, encode_times
 from unibus.model.headers import HeaderBlock
 from unibus.model.paging import format_period
 
@@ -89,6 +89,7 @@ class CheckState:
     def _build_alert(self) -> Message:
         last = self._last
         headers = {"title": f"{last.name} is overdue", "priority": str(URGENT), "sequence-id": last.name}
+        headers[TIMES_HEADER] = encode_times([last.at.timestamp()])
         block = HeaderBlock(headers=headers, status="firing", source=last.source)
         text = f"Expected every {format_period(last.period)}. Last heard at {last.at.astimezone():%Y-%m-%d %H:%M %Z}."
         checkpoint = Checkpoint(last.position.sequence, round(self.due_at.timestamp() * 1e6))

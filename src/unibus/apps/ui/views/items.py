@@ -10,7 +10,7 @@ from unibus.apps._rendering.summary import MAX_SUMMARY_CHARS
 from unibus.apps.pager.rooms.kinds import is_taken
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.messages import MAX_TITLE_CHARS, MessageView
-from unibus.model.alerts import read_priority
+from unibus.model.alerts import read_priority, read_times
 from unibus.model.characters import excerpt, reveal_question
 
 MAX_REASON_CHARS = 500
@@ -30,6 +30,7 @@ class OverdueView(View):
 
     title: str
     text: str
+    times: list[int]  # in the text, to be shown in the browser's time zone
 
 
 class AlertStateView(View):
@@ -106,7 +107,11 @@ def _alert_view(state: AlertState) -> AlertStateView:
     is_from_sender = reply is not None and OpenItems.series_of(reply) == OpenItems.series_of(state.message)
     overdue = None
     if state.overdue:
-        overdue = OverdueView(title=excerpt(state.message.headers["title"], MAX_TITLE_CHARS), text=state.message.text)
+        overdue = OverdueView(
+            title=excerpt(state.message.headers["title"], MAX_TITLE_CHARS),
+            text=state.message.text,
+            times=read_times(state.message.headers),
+        )
     return AlertStateView(
         open=state.is_open,
         handle=reply.handle if reply and not is_from_sender else None,

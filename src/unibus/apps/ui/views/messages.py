@@ -17,7 +17,7 @@ from unibus.apps.ui.views import View
 from unibus.apps.ui.views.local_keys import LocalKeys
 from unibus.apps.ui.views.people import label_user
 from unibus.apps.ui.views.render_worker import SENDER_QUOTAS
-from unibus.model.alerts import check_link, read_actions, strip_links
+from unibus.model.alerts import check_link, read_actions, read_times, strip_links
 from unibus.model.characters import MAX_QUESTION_CHARS, describe_non_ascii, excerpt, reveal, reveal_question
 
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
@@ -49,6 +49,7 @@ class AlertView(View):
     ping: bool
     actions: list[dict[str, str]]
     tags: list[str]
+    times: list[int]  # in the text, to be shown in the browser's time zone
 
 
 class AttachmentView(View):
@@ -303,4 +304,5 @@ def _alert_view(message: Message) -> AlertView | None:
             {"label": excerpt(label, MAX_TAG_CHARS), "url": check_link(url)} for label, url in actions[:MAX_ACTIONS]
         ],
         tags=[excerpt(tag, MAX_TAG_CHARS) for tag in tags[:MAX_TAGS]] + (["…"] if len(tags) > MAX_TAGS else []),
+        times=read_times(headers),
     )

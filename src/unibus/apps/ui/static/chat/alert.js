@@ -106,6 +106,7 @@ export function AlertCard({
   const { state, tone, overdue } = verdict;
   const title = overdue?.title ?? message.alert.title;
   const rest = overdue ? ` · ${overdue.text}` : message.summary.slice(title.length);
+  const { times } = overdue ?? message.alert;
   const updates = earlier.filter((item) => item.alert).length;
   const emoji = useEmojiNames(tags.length > 0);
   const detailed = unfolded || tone !== "good";
@@ -117,7 +118,7 @@ export function AlertCard({
         <span class="grow" dir="auto">
           ${tags.map((tag) => emoji.has(tag) && `${emoji.get(tag)} `)}
           ${title && html`<strong>${title}</strong>`}
-          ${detailed ? !title && html`<strong>${verdict.label ? "Alert" : "Notification"}</strong>` : localizeTimes(rest)}
+          ${detailed ? !title && html`<strong>${verdict.label ? "Alert" : "Notification"}</strong>` : localizeTimes(rest, times)}
         </span>
         ${updates > 0 && html`<small>${updates} earlier</small>`}
         <${Icon} icon="chevron-down" />
@@ -125,7 +126,7 @@ export function AlertCard({
       ${
         detailed &&
         html`
-        ${overdue && html`<p class="plain overdue">${localizeTimes(overdue.text)} Resolve stops expecting it.</p>`}
+        ${overdue && html`<p class="plain overdue">${localizeTimes(overdue.text, times)} Resolve stops expecting it.</p>`}
         ${(!overdue || (unfolded && !onOpen)) && html`<${Body} room=${room} message=${message} onExpand=${onExpand} />`}`
       }
       <div class="extras">

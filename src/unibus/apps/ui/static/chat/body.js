@@ -36,7 +36,7 @@ export function Body({ room, message, onExpand }) {
   }
   const markup = (expanded ?? message).html;
   return html`
-    <${Prose} markup=${message.alert ? localizeTimes(markup) : markup} />
+    <${Prose} markup=${message.alert ? localizeTimes(markup, message.alert.times) : markup} />
     ${expanded && !expanded.complete && html`<${Download} room=${room} message=${message} />`}
     ${
       !message.complete &&

@@ -15,17 +15,21 @@ export const formatMoment = (seconds) =>
 export const capitalize = (text) => text.replace(/^(?!https?:)./, (first) => first.toUpperCase());
 export const plural = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
-const UTC_TIME = /\b(heard at|down since|paused until|pings from|(?<=UTC )to) (\d{4}-\d\d-\d\d) (\d\d:\d\d) UTC\b/g;
+const formatUtc = (seconds) => `${new Date(seconds * 1000).toISOString().slice(0, 16).replace("T", " ")} UTC`;
 
 /**
- * A check writes “Last heard at 2026-01-31 09:00 UTC” for all readers. Show such times as the page shows its own.
- * Only the checks' phrases count, so that a sender's command or log line stays as it was sent.
+ * A check writes times such as “2026-01-31 09:00 UTC” for all readers, and lists them in `times`. Show these times in
+ * the browser's zone. Each entry replaces only its last occurrence, because a job's output precedes the check's text.
  */
-export const localizeTimes = (text) =>
-  text.replace(UTC_TIME, (original, preposition, day, time) => {
-    const seconds = Date.parse(`${day}T${time}Z`) / 1000;
-    return Number.isNaN(seconds) ? original : `${preposition} ${formatDateTime(seconds)}`;
-  });
+export function localizeTimes(text, times) {
+  let result = text;
+  for (const seconds of times) {
+    const written = formatUtc(seconds);
+    const start = result.lastIndexOf(written);
+    if (start >= 0) result = result.slice(0, start) + formatDateTime(seconds) + result.slice(start + written.length);
+  }
+  return result;
+}
 
 /** Turn “@Zoë O’Neil” into “zoe-oneil”, as handles and the names of devices are written. */
 export function toName(text) {

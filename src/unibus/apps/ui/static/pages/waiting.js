@@ -4,7 +4,7 @@ import { Message, PendingMessage } from "../chat/message.js";
 import { discard, useOutbox } from "../chat/outbox.js";
 import { useLiveResource } from "../common/api.js";
 import { Empty, ErrorText, Header, html, isTouch, Loading, useWindowEvent } from "../common/components.js";
-import { comparePositions, formatDate, localizeTimes } from "../common/format.js";
+import { comparePositions, formatDate } from "../common/format.js";
 import { AllSnoozes } from "../notifications/snoozes.js";
 
 const RETURN_MS = 10_000; // in which a phone that comes back has reconnected
@@ -32,7 +32,7 @@ export function NeedsAttention({ state }) {
   return html`
     <${Header} title="Needs attention" subtitle="Questions and open alerts in all your rooms" />
     <div class="page attention" tabindex="0">
-      ${state.problems.map(({ title, body }) => html`<p class="notice bad"><strong>${title}</strong><br />${localizeTimes(body)}</p>`)}
+      ${state.problems.map(({ title, body }) => html`<p class="notice bad"><strong>${title}</strong><br />${body}</p>`)}
       <${ErrorText} error=${items.error} />
       ${outbox.filter((entry) => entry.error).map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
       ${gaps.length > 0 && html`<p class="notice warn" role="status">This list may be incomplete.${gaps.map((gap) => html`<br />${gap}`)}</p>`}

@@ -60,8 +60,8 @@ class Alert:
             which the firing began. An update of the series then counts as news (see `AlertState`) only if the update
             adds an entry or raises the priority. Only digests are sent, so `parts` is empty in `Message.alert`.
             Provisional.
-        expect: Makes a "resolved" alert a heartbeat's ping: if the series gets no further message within this many
-            seconds, the series opens as urgent. 0 ends the heartbeat. The period must be less than the room's
+        expect: Makes a "resolved" alert a check's ping: if the series gets no further message within this many
+            seconds, the series opens as urgent. 0 retires the check. The period must be less than the room's
             retention.
 
     Raises:

@@ -75,7 +75,7 @@ class DeviceEntry:
         name: Unique among all devices that the user has ever had. A recovery key is called "recovery code".
         added: Sequence number of the directory record that added it.
         added_at: When it was added.
-        added_by: The device that added it. For a user's first device, the admin's device that added or invited the user.
+        added_by: The device that added it. For a first device, the admin's device that added or invited the user.
         sealing: The public key that user keys are sealed to. A first device has none until it adds another.
         revoked: Sequence number of the record that revoked it or its user, or None if it is active.
         revoked_at: When it was revoked.

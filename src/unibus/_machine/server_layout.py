@@ -5,6 +5,7 @@ tokens are in ordinary profiles: the owner's, which the interface runs with, and
 """
 
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -169,14 +170,10 @@ class ServerLayout:
         return owner_url is None or self.is_own_node(owner_url) or self.has_bus()
 
 
-def is_before_0_3(release: Path) -> bool:
-    """Return whether a release lacks what 0.3 added, such as `unibus serve` and tokens with a period."""
-    return not any(release.glob("lib/python*/site-packages/unibus/serve"))
-
-
-def is_before_0_4(release: Path) -> bool:
-    """Return whether a release lacks what 0.4 added, such as checks with a cron schedule, a grace time or a pause."""
-    return not any(release.glob("lib/python*/site-packages/unibus/ops"))
+def read_release_version(release: Path) -> tuple[int, ...]:
+    """Return the version that begins a release's name, such as `(0, 4, 1)`. `release` may be a link to a release."""
+    version = release.resolve().name.partition("-")[0]
+    return tuple(int(number) for number in re.findall(r"\d+", version))
 
 
 def _read_ports(environment: Mapping[str, str]) -> ServerPorts:

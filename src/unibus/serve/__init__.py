@@ -1,4 +1,4 @@
 """Keeps the paths that installed releases and containers use. The code is in `unibus.ops.serve`.
 
-A release without this directory counts as older than 0.3, also to the 0.3 releases that are already installed.
+Installed releases of 0.3 and 0.4 treat a release without this directory as older than 0.3.
 """

@@ -252,13 +252,13 @@ async def leave_as_0_3(source: Source, activity: Activity) -> None:
     gateway.tokens.update_heartbeat(source.name, lambda old: old.model_copy(update={"retired": False, "set_at": 1}))
     with gateway.status.edit() as status:
         status.activity[source.name] = activity
-        status.available_at = time.time() - 9 * DAY  # from before a rollback
+        status.available_at = time.time() - 9 * DAY  # from a failed upgrade
     async with gateway.connect() as client:
         room = await client.room(source.room.id)
         await room.send(build_legacy_ping(source.name, HOUR), source=source.name)
 
 
-async def test_an_upgrade_keeps_deadlines_and_failures_and_allows_a_rollback(app_bus: AppBus, ada: Client) -> None:
+async def test_an_upgrade_keeps_deadlines_and_failures_and_can_be_undone(app_bus: AppBus, ada: Client) -> None:
     healthy, overdue, failed = [await add_source(app_bus, ada) for _ in range(3)]
     gateway = healthy.gateway
     now = time.time()
@@ -335,5 +335,5 @@ async def test_schedule_history_and_pause_commands(
     app_bus.app.run_ok("gateway", "token", "pause", source.name, "off")
     assert source.report().state == "new"
     assert read_version(app_bus) == 3
-    app_bus.app.run_json("gateway", "token", "expect", source.name, "8d")  # as a refused rollback advises
+    app_bus.app.run_json("gateway", "token", "expect", source.name, "8d")
     assert read_version(app_bus) == 2

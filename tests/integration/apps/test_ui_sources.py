@@ -98,8 +98,9 @@ async def test_a_browser_reaches_only_its_users_rooms(tmp_path: Path, monkeypatc
             assert await attempt("sources", name="reader", room=private.id, kind="ntfy-app") == 403
             await check_wider_tokens(laptop, gateway, ops, private)
 
-            # A service on 0.2, as after a rollback, would refuse every token while one has a period.
-            (tmp_path / ROOT / "current").mkdir(parents=True)
+            # A service on 0.2, as before its upgrade, would refuse every token while one has a period.
+            (tmp_path / ROOT / "releases/0.2.1-abc").mkdir(parents=True)
+            (tmp_path / ROOT / "current").symlink_to("releases/0.2.1-abc")
             assert await attempt("sources", name="cron", room=ops.id, kind="cron", period=3600) == 422
             assert "cron" not in [token.name for token in gateway.tokens.list()]
             await call(laptop, "sources/revoke", name="job")

@@ -8,11 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from unibus import Profile, profiles
-from unibus.apps._sources.tokens import Heartbeat, Token, open_tokens
 from unibus.cli.main import group
 from unibus.deploy import release
-from unibus.errors import ConstraintError, InvalidInputError, UpgradeRequiredError
+from unibus.errors import ConstraintError, InvalidInputError, StartupError, UpgradeRequiredError
 from unibus.ops.backups import nights
 from unibus.ops.systemd import caddy, host
 from unibus.ops.systemd.host import UnitState
@@ -147,34 +145,55 @@ def test_no_service_silently_replaces_another(
         CliRunner().invoke(group, command.split(), catch_exceptions=False)
 
 
-def test_rollback_refuses_a_release_before_0_3(tmp_path: Path) -> None:
-    manager = ServiceManager(tmp_path, print)
-    older = tmp_path / "releases/0.2.1-abc"
-    (older / "lib/python3.11/site-packages/unibus").mkdir(parents=True)
-    (older / "complete").touch()
-    release.set_link(tmp_path, release.PREVIOUS, older)
-    with pytest.raises(ConstraintError, match=r"cannot go back to 0\.2\.1-abc: releases before 0\.3"):
+def add_release(root: Path, version: str) -> Path:
+    path = root / f"releases/{version}-0123456789ab-012345"
+    path.mkdir(parents=True)
+    (path / "complete").touch()
+    return path
+
+
+@pytest.fixture
+def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServiceManager:
+    """A manager without services or systemd, which accepts the empty releases of `add_release`."""
+    monkeypatch.setattr(host, "show", lambda _: UnitState("inactive", ""))
+    monkeypatch.setattr(release, "runs", lambda _: True)
+    return ServiceManager(tmp_path, print)
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.3.1"])
+def test_going_back_too_far_is_refused(manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    older = add_release(manager.root, version)
+    release.set_link(manager.root, release.PREVIOUS, older)
+    monkeypatch.setattr(manager, "_build", lambda _: older)
+    message = f"cannot go back to {older.name}: this version goes back only as far as 0.4"
+    with pytest.raises(ConstraintError, match=message):
         manager.rollback()
+    with pytest.raises(ConstraintError, match=message):
+        manager.upgrade(Path("older.whl"))
 
 
-@pytest.mark.parametrize(
-    ("version", "advice"), [("0.3.1", "first give 'paused', 'graceful' a plain period"), ("0.3.0", "a wheel of 0.3.1")]
-)
-def test_rollback_refuses_a_release_that_cannot_watch_the_checks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, advice: str
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0.dev0", "0.10.0", "1.0.0"])
+def test_rollback_to_a_supported_release(manager: ServiceManager, version: str) -> None:
+    older = add_release(manager.root, version)
+    release.set_link(manager.root, release.PREVIOUS, older)
+    manager.rollback()
+    assert release.find(manager.root) == older
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.3.1"])
+def test_failed_upgrade_returns_to_any_release(
+    manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    profile = Profile("gateway", "http://127.0.0.1:1", tmp_path / "gateway.nk")
-    profiles.save_profile(profile)
-    plain = Heartbeat(period=60, ping_hash="", set_at=0, retired=True)
-    for name, changes in {"plain": {}, "paused": {"paused_until": 1}, "graceful": {"grace": 1}}.items():
-        open_tokens(profile).add(Token(name=name, heartbeat=plain.model_copy(update=changes)))
-    older = tmp_path / f"releases/{version}-abc"
-    (older / "lib/python3.11/site-packages/unibus/serve").mkdir(parents=True)
-    (older / "complete").touch()
-    release.set_link(tmp_path, release.PREVIOUS, older)
-    with pytest.raises(ConstraintError, match=advice):
-        ServiceManager(tmp_path, print).rollback()
+    def fail(**_: object) -> None:
+        raise StartupError("the gateway has exited")
+
+    older = add_release(manager.root, version)
+    release.set_link(manager.root, release.CURRENT, older)
+    monkeypatch.setattr(manager, "_build", lambda _: add_release(manager.root, "1.0.0"))
+    monkeypatch.setattr(manager, "_watch", fail)
+    with pytest.raises(StartupError, match=f"went back to {older.name}"):
+        manager.upgrade(None)
+    assert release.find(manager.root) == older
 
 
 def test_list_of_services_from_a_newer_release(tmp_path: Path) -> None:

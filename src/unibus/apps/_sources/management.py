@@ -15,14 +15,7 @@ import aiohttp
 from unibus import Alert, Client, Profile, User, connect, profiles
 from unibus._errors import StartupError
 from unibus._machine.profile_files import ProfileFile
-from unibus._machine.server_layout import (
-    GATEWAY_NAME,
-    SHADOWED_ROOMS,
-    ServerLayout,
-    ServerPorts,
-    is_before_0_3,
-    is_before_0_4,
-)
+from unibus._machine.server_layout import GATEWAY_NAME, SHADOWED_ROOMS, ServerLayout, ServerPorts, read_release_version
 from unibus._util.files import read_text
 from unibus.apps._json_file import hash_secret
 from unibus.apps._sources import check_rules
@@ -258,7 +251,7 @@ class LocalGateway:
 
     def _check_service_accepts_periods(self) -> None:
         release = ServerLayout.load().root / "current"
-        if release.exists() and is_before_0_3(release):
+        if release.exists() and read_release_version(release) < (0, 3):
             raise ConstraintError(
                 "the services run a release whose gateway rejects all tokens if any token has a period: "
                 "first run unibus service upgrade"
@@ -271,7 +264,7 @@ class LocalGateway:
         if health:
             return not health.watches_checks
         release = ServerLayout.load().root / "current"
-        return release.exists() and is_before_0_4(release)
+        return release.exists() and read_release_version(release) < (0, 4)
 
     async def remove_check(self, name: str) -> None:
         """Remove a token's check, which resolves its alert. Its ping URL stops working."""

@@ -167,7 +167,7 @@ class TokenChecks:
         return entry
 
     def _update(self, entry: _Entry, check: Check) -> None:
-        """Set a check's state, and the two times from which 0.3.1 continues after a rollback."""
+        """Set a check's state, and the two times from which 0.3.1 continues after a failed upgrade."""
         entry.check = check
         if entry.token:
             self._activity.update(entry.token, ping_at=check.ping_at, failed_at=check.failed_at)
@@ -198,7 +198,11 @@ class TokenChecks:
                     await self._send(room_id, None, build_outage_note(outage))
 
     async def _update_token(self, entry: _Entry) -> None:
-        """Keep the token file fit for a rollback: mark a check before it is retired, and drop a pause that is over."""
+        """Mark a check in the token file before it is retired, and drop a pause that is over.
+
+        After a failed upgrade, 0.3.1 arms the marked checks again. A pause that stayed in the file would apply again if
+        the clock stepped back.
+        """
         token = entry.token
         if token is None or token.heartbeat is None:
             return
@@ -220,7 +224,7 @@ class TokenChecks:
         with self._log_failure(f"cannot report the check of {entry.check.source!r}, and will retry"):
             is_saved = await self._save(entry)
             while notice := entry.notice:
-                await self._activity.save()  # after a kill and a rollback, 0.3.1 must agree with the room
+                await self._activity.save()  # if a failed upgrade kills this gateway, 0.3.1 must agree with the room
                 await self._deliver(entry, notice)
                 is_saved = await self._save(entry)
             if is_saved:

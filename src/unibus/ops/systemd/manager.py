@@ -14,21 +14,20 @@ from pathlib import Path
 
 from unibus._errors import StartupError
 from unibus._machine.backup_status import BackupStatus
-from unibus._machine.server_layout import NODE_START_TIMEOUT, ServerLayout, is_before_0_3, is_before_0_4
+from unibus._machine.server_layout import NODE_START_TIMEOUT, ServerLayout, read_release_version
 from unibus._util.files import read_text
 from unibus._util.text import sanitize
-from unibus.apps._sources.tokens import open_tokens
 from unibus.deploy import release
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.ops.systemd import caddy, host, settings, units, whole_server
 from unibus.ops.systemd.installation import Installation
 from unibus.ops.systemd.units import KINDS, NODE_UNIT, SERVER_PARTS, Service
-from unibus.profiles import list_profiles
 
 _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
 _SERVER_READY_TIMEOUT = 180  # its other parts then have to reconnect
 _SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
+_OLDEST_TARGET = (0, 4)  # the previous minor release
 
 
 class ServiceManager(Installation):
@@ -134,7 +133,7 @@ class ServiceManager(Installation):
     def install_server(self, server: Service) -> None:
         """Install `server` in place of the separate services, which come back if it does not become healthy."""
         current = release.find(self.root)
-        if self.services and current and is_before_0_3(current):
+        if self.services and current and read_release_version(current) < (0, 3):
             raise ConstraintError(f"the services still run {current.name}: first run unibus service upgrade")
         whole_server.check_settings(self)
         parts = [self.services[name] for name in SERVER_PARTS if name in self.services]
@@ -390,26 +389,13 @@ class ServiceManager(Installation):
 
 
 def _check_supported(target: Path) -> None:
-    """Refuse a release that cannot use the current files. A failed upgrade still returns to the one that it left."""
-    if is_before_0_3(target):
+    """Refuse a release that is too old to go back to. A failed upgrade still returns to the release that it left."""
+    if read_release_version(target) < _OLDEST_TARGET:
+        major, minor = _OLDEST_TARGET
         raise ConstraintError(
-            f"cannot go back to {target.name}: releases before 0.3 cannot use the current tokens and services. "
-            "to change the release, pass a wheel of 0.3.1 or later to unibus service upgrade"
+            f"cannot go back to {target.name}: this version goes back only as far as {major}.{minor}. "
+            f"to change the release, pass a wheel of {major}.{minor} or later to unibus service upgrade"
         )
-    if is_before_0_4(target):
-        tokens = [token for profile in list_profiles() for token in open_tokens(profile).list()]
-        if target.name.startswith("0.3.0-") and any(token.heartbeat and token.heartbeat.retired for token in tokens):
-            raise ConstraintError(
-                f"cannot go back to {target.name}: it would not notice a job that has stopped pinging. "
-                "pass a wheel of 0.3.1 to unibus service upgrade instead"
-            )
-        names = [repr(token.name) for token in tokens if token.heartbeat and token.heartbeat.needs_0_4]
-        if names:
-            raise ConstraintError(
-                f"cannot go back to {target.name}: "
-                "its gateway rejects all tokens if any token has a cron schedule, a grace time or a pause. "
-                f"first give {', '.join(names)} a plain period: run unibus gateway token expect NAME DURATION"
-            )
 
 
 def _find_blocking(*, degraded: bool) -> list[str]:

@@ -303,7 +303,7 @@ class Pairings:
 
     @property
     def needs_migration(self) -> bool:
-        """Whether the file has inboxes or creation lists of 0.3. They can appear again after a rollback."""
+        """Whether the file has inboxes or creation lists of 0.3. They can appear again after a failed upgrade."""
         return bool(_find_old_members(self._file.load()))
 
     def migrate(self) -> None:

@@ -98,7 +98,7 @@ test-container: $(STAMP) ## build the image, and run it with and without Docker;
 test-versions: $(RUNTIME) ## the quick tests with the lowest and the newest allowed dependencies; ARGS go to pytest
 	@PYTHON=$(BIN)/python tests/run-versions -m "not system and not long" $(or $(ARGS),-n 4 --dist worksteal)
 
-test-compat: $(STAMP) ## run each released version against this one; needs root and a full git clone
+test-compat: $(STAMP) ## run the previous and the oldest release against this one; needs root and a full git clone
 	@tests/install-packages $(HOST_PACKAGES)
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m release tests/system/compat tests/system/deploy
 

@@ -10,11 +10,11 @@ import pytest
 from tests.support.next_release.additions import replace_everywhere
 from tests.support.next_release.programs import next_client_process
 from tests.system.compat.helpers import Node, run_node
-from tests.system.compat.releases import MINOR_RELEASES, build_release
+from tests.system.compat.releases import OLDEST, PREVIOUS, build_release
 from unibus.crypto import frames
 
 
-@pytest.fixture(params=MINOR_RELEASES)
+@pytest.fixture(params=[OLDEST, PREVIOUS])
 def old(request: pytest.FixtureRequest) -> Path:
     """The `bin` directory of an earlier release."""
     return build_release(request.param)

@@ -1,4 +1,8 @@
-"""Builds the releases in tests/frozen/releases.txt, and chooses those that a test runs against."""
+"""Builds the releases in tests/frozen/releases.txt, and chooses those that a test runs against.
+
+Every case that applies runs against `PREVIOUS`, and those of clients and upgrades also against `OLDEST`. A new release
+therefore adds no cases. tests/frozen reads the data of the releases in between.
+"""
 
 import os
 import subprocess
@@ -12,14 +16,25 @@ from filelock import FileLock
 
 from tests.frozen.archives import read_releases
 from tests.support.paths import ROOT
+from unibus import __version__
+
+
+def _find_previous_release() -> str:
+    """Return the latest patch of the previous minor release."""
+    versions = list(read_releases())
+    if __version__ in versions:  # the next release has no number yet, and counts as a minor release
+        return versions[-1]
+    own_minor = __version__.split(".")[:2]
+    return next(version for version in reversed(versions) if version.split(".")[:2] != own_minor)
+
 
 BUILDS = ROOT / "build" / "compat"
-MINOR_RELEASES = [version for version in read_releases() if version.endswith(".0")]
-"""The default. A patch release has the protocol and the formats of its minor release."""
+OLDEST = next(iter(read_releases()))
+PREVIOUS = _find_previous_release()
 
 
 def against(*versions: str) -> pytest.MarkDecorator:
-    """Run a test with these releases as the fixture `old`."""
+    """Run a test with these releases as the fixture `old`, instead of `OLDEST` and `PREVIOUS`."""
     return pytest.mark.parametrize("old", versions, indirect=True)
 
 

@@ -1,10 +1,9 @@
-"""The checks of a real server of 0.3, through an upgrade and a rollback. Run by `make test-compat`.
+"""The checks of a real server of an earlier release, through an upgrade and back. Run by `make test-compat`.
 
 Each job has a room to itself, so that no notification covers two jobs.
 """
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -15,11 +14,11 @@ from tests.support.cli import UNIBUS
 from tests.support.jobs import JobServer
 from tests.support.push_service import run_push_service
 from tests.support.server import Server
-from tests.system.compat.releases import against
+from tests.system.compat.releases import PREVIOUS, against, version_of
 from unibus import connect
-from unibus.apps.pager.rules.reminders import OVERDUE_GRACE
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+LAST_WITH_ROOM_CHECKS = "0.3.1"  # the rooms' readers watch its deadlines, which an upgrade takes over
 SHORT_PERIOD = "90s"  # longer than a restart
 PING_INTERVAL = 5.0  # seconds
 SLOW_JOBS = {"daily": "25h", "unheard": "7d", "recovered": "1h"}  # all healthy
@@ -109,22 +108,9 @@ async def home(old: Path, tmp_path: Path) -> AsyncIterator[JobServer]:
         yield home
 
 
-@against("0.3.0")
-async def test_a_slow_upgrade_keeps_every_check(home: JobServer) -> None:
-    """The frequent job's deadline passes while no server runs."""
-    due_at = (await home.list_checks("due_at"))["frequent"]
-    await asyncio.sleep(due_at + OVERDUE_GRACE - time.time())
-    deadlines = await read_deadlines(home)
-    async with run_release(home, UNIBUS):
-        await check_pages(home, "first", DOWN)
-        assert await read_deadlines(home) == deadlines
-        assert await read_room_deadlines(home) == {}
-        await home.ping("broken")
-        assert "broken failed" not in await home.list_open_alerts()
-
-
-@against("0.3.1")
-async def test_a_rollback_and_a_second_upgrade_keep_every_check(home: JobServer, old: Path) -> None:
+@against(LAST_WITH_ROOM_CHECKS, PREVIOUS)
+async def test_an_undone_upgrade_and_a_second_upgrade_keep_every_check(home: JobServer, old: Path) -> None:
+    """A failed upgrade returns to either release, and a rollback only to the previous release."""
     deadlines = await read_deadlines(home)
     async with run_release(home, UNIBUS):
         await check_pages(home, "first", DOWN)
@@ -139,8 +125,11 @@ async def test_a_rollback_and_a_second_upgrade_keep_every_check(home: JobServer,
         await check_pages(home, "second", down)
         assert await read_deadlines(home) == deadlines
         watched = await read_room_deadlines(home)
-        assert watched.keys() == {*SLOW_JOBS, *BROKEN_JOBS, "frequent", "first", "second"}
-        assert {name: watched[name] for name in deadlines} == pytest.approx(deadlines, abs=30)  # the time to send
+        if version_of(old) == LAST_WITH_ROOM_CHECKS:
+            assert watched.keys() == {*SLOW_JOBS, *BROKEN_JOBS, "frequent", "first", "second"}
+            assert {name: watched[name] for name in deadlines} == pytest.approx(deadlines, abs=30)  # the time to send
+        else:
+            assert watched == {}
         await home.ping("unheard")
         await home.ping("broken")
         await add_fast_job(home, "third")

@@ -1,4 +1,4 @@
-"""Workers of 0.3.1, which ignore a job's `to_queue`, share a queue with today's. Run by `make test-compat`."""
+"""Older workers share a queue with today's. Before 0.4, they ignore a job's `to_queue`. Run by `make test-compat`."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +9,9 @@ import pytest
 
 from tests.frozen.scenario import Home, run_node
 from tests.support.polling import wait_until
-from tests.system.compat.releases import against
+from tests.system.compat.releases import OLDEST, against
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900), against("0.3.1")]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 
 @pytest.fixture
@@ -61,6 +61,7 @@ def test_mixed_workers_run_each_of_their_jobs_once(old: Path, home: Home) -> Non
     assert sorted(jobs_of(home, "refunded")) == sorted([*refunds, "plain", "unaddressed"])
 
 
+@against(OLDEST)
 def test_workers_take_over_from_each_other(old: Path, home: Home) -> None:
     old_home = Home(home.path, home.url, [old])
     with working(home, "refund", "refunded"):

@@ -1,4 +1,4 @@
-"""Today's programs beside those of each release in tests/frozen/releases.txt. Run by `make test-compat`."""
+"""Today's programs beside those of the oldest and the previous release. Run by `make test-compat`."""
 
 import asyncio
 import io
@@ -11,7 +11,6 @@ from urllib.error import HTTPError
 import pytest
 
 from tests.frozen import scenario
-from tests.frozen.archives import read_releases
 from tests.frozen.scenario import CURRENT
 from tests.support.cli import COMMAND_TIMEOUT
 from tests.support.clients import tail
@@ -22,10 +21,10 @@ from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
 from tests.support.polling import wait_until
 from tests.system.compat.helpers import Traffic, create_room
-from tests.system.compat.releases import MINOR_RELEASES, against, version_of
+from tests.system.compat.releases import OLDEST, PREVIOUS, against, version_of
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
-before_0_2 = against("0.1.0")  # it knows nothing of questions and hosted users
+before_0_2 = against(OLDEST)  # it knows nothing of questions and hosted users
 
 
 @pytest.mark.parametrize("daemon_is_old", [False, True], ids=["new daemon", "old daemon"])
@@ -37,11 +36,7 @@ def test_client_with_the_other_daemon(old: Path, daemon_is_old: bool, tmp_path: 
         scenario.check_programs(home)
 
 
-@pytest.mark.parametrize(
-    ("old", "store"),
-    [*((version, "sqlite") for version in read_releases()), *((version, "kv") for version in MINOR_RELEASES)],
-    indirect=["old"],
-)
+@pytest.mark.parametrize("store", ["sqlite", "kv"])
 def test_node_is_upgraded_while_both_clients_share_their_files(old: Path, store: str, tmp_path: Path) -> None:
     clients = [old, CURRENT] if store == "sqlite" else [CURRENT, old]  # so each runs every command once
     with scenario.run_node(tmp_path, f"--store={store}", daemon=old, clients=clients) as home:
@@ -135,7 +130,7 @@ def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemo
             home.run(f"room add ops {handle}")
         host = add_hosted_user(home, home)
         home.run("room add ops gran")
-        home.run("room role ops gran owner")  # 0.2 does not sign this, but must accept it
+        home.run("room role ops gran owner")  # every release must accept a hosted owner
 
         bot = stack.enter_context(old_home.running("echo", ROOT / "examples" / "echo.py", python=True))
         gateway = stack.enter_context(old_home.running("gateway", "gateway", "--port=0"))
@@ -174,15 +169,15 @@ def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemo
         shown = old_home.user("worker").run("--json", "tail", "ops", "--since=start", "--no-follow")
         assert ("gateway", "approve") in [(it["handle"], it["text"]) for it in shown.json]
         notice = {"note": f"ops: readable by {host}, which can also write and answer as gran"}
-        expected = [] if version_of(old).startswith("0.1.") else [notice]
+        expected = [] if version_of(old) == OLDEST else [notice]
         assert (shown.status, [json.loads(line) for line in shown.err.splitlines()]) == (0, expected)
 
 
 @pytest.mark.parametrize(
-    ("old", "gateway_is_old"), [(MINOR_RELEASES[0], False), *((it, True) for it in MINOR_RELEASES)], indirect=["old"]
+    ("old", "gateway_is_old"), [(OLDEST, False), (OLDEST, True), (PREVIOUS, True)], indirect=["old"]
 )
 def test_no_gateway_takes_a_question_for_a_publish(old: Path, gateway_is_old: bool, tmp_path: Path) -> None:
-    has_questions = not (gateway_is_old and version_of(old).startswith("0.1."))
+    has_questions = not (gateway_is_old and version_of(old) == OLDEST)
     with scenario.run_node(tmp_path, clients=[old if gateway_is_old else CURRENT]) as home:
         home.run("init ada --token-file ../data/bootstrap-token")
         home.run("room create v1")

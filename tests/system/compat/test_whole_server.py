@@ -1,7 +1,4 @@
-"""What clients from before 0.3.0 show and do on today's whole server. Run by `make test-compat`.
-
-docs/reference/compatibility.md has these results as a table.
-"""
+"""What older clients show and do on today's whole server. Run by `make test-compat`."""
 
 import json
 import secrets
@@ -18,7 +15,7 @@ from tests.frozen.scenario import Home
 from tests.support.cli import COMMAND_TIMEOUT
 from tests.support.polling import wait_until
 from tests.support.server import Reply, Server
-from tests.system.compat.releases import against, version_of
+from tests.system.compat.releases import OLDEST, PREVIOUS, against, version_of
 from unibus import Alert
 from unibus.cli.rooms.queue import FAILED_STATUS
 
@@ -36,7 +33,7 @@ class SharedRoom:
 
     def __init__(self, server: Server, ada: unibus.sync.Client, old: Path, home: Path) -> None:
         self.version = version_of(old)
-        self.has_open_items = not self.version.startswith("0.1.")
+        self.has_open_items = self.version != OLDEST
         self.name = f"room-{secrets.token_hex(4)}"
         self.handle = f"bob-{secrets.token_hex(4)}"
         self.new = Home(server.shell.home, "", [server.shell.program.parent])
@@ -80,7 +77,6 @@ def shared(server: Server, old: Path, tmp_path: Path) -> Iterator[SharedRoom]:
         yield SharedRoom(server, ada, old, tmp_path / "bob")
 
 
-@against("0.1.0", "0.2.0", "0.2.1")
 def test_alerts_with_parts_heartbeats_and_flapping(shared: SharedRoom) -> None:
     def fire(name: str, text: str, **options: Any) -> str:
         return shared.room.send(Alert(text, title=name, priority=5, sequence_id=name, status="firing", **options)).id
@@ -126,11 +122,10 @@ def test_alerts_with_parts_heartbeats_and_flapping(shared: SharedRoom) -> None:
     shown = shared.read_old()
     assert [line["text"] for line in shown] == [message.text for message in shared.room.history()]
     assert [line["headers"]["priority"] for line in shown if line["text"] == "ok"] == ["2"] * 8
-    if shared.has_open_items:  # it compares text, opens each flap afresh, and knows no deadlines
-        assert list_owners(old=True) == {"number": None, "outage": bob, "flap": None, "failed": None}
+    if shared.has_open_items:
+        assert list_owners(old=True) == list_owners(old=False)
 
 
-@against("0.1.0", "0.2.0", "0.2.1")
 def test_question_with_a_block_is_shown_whole(shared: SharedRoom) -> None:
     long = [f"echo line {number}." for number in range(400)]
     for heading, option, lines in (("Run?", "--code", long), ("Apply?", "--diff", ["-old line", "+new line"])):
@@ -140,7 +135,7 @@ def test_question_with_a_block_is_shown_whole(shared: SharedRoom) -> None:
             (shown,) = (line for line in shared.read_old() if line["id"] == question_id)
             assert shown["text"].splitlines()[2:-2] == [f"    {line}" for line in lines]
             # What makes it a question also gives it buttons, so that must hold all of the block.
-            assert ("question" in shown) == (shared.has_open_items and lines is not long)
+            assert ("question" in shown) == shared.has_open_items
             if "question" in shown:
                 assert shown["question"]["text"] == shown["text"].rpartition("\n\n")[0]
             printed = shared.old.user("bob").run("tail", shared.name, "--since=start", "--no-follow").out
@@ -149,7 +144,6 @@ def test_question_with_a_block_is_shown_whole(shared: SharedRoom) -> None:
             assert asker.wait(COMMAND_TIMEOUT) == 0
 
 
-@against("0.1.0", "0.2.0", "0.2.1")
 def test_old_client_denies_with_a_reason(shared: SharedRoom) -> None:
     ada = shared.new.user("default")
     with ada.start("--json", "ask", shared.name, "Deploy?", f"--from={shared.handle}", "--timeout=120") as asker:
@@ -163,23 +157,19 @@ def test_old_client_denies_with_a_reason(shared: SharedRoom) -> None:
         bob = shared.old.user("bob")
         command = [str(bob.program.with_name("python")), "-c", PRINT_STATUSES, shared.name]
         status = subprocess.check_output(command, env=bob.environment, text=True, timeout=COMMAND_TIMEOUT)
-        assert status.strip() == ("withdrawn" if shared.version == "0.2.0" else "decided")
+        assert status.strip() == "decided"
 
 
-@against("0.2.0", "0.2.1")
+@against(PREVIOUS)
 def test_old_asker_takes_no_reason_for_an_approval(shared: SharedRoom) -> None:
     bob = shared.old.user("bob")
     with bob.start("--json", "ask", shared.name, "Deploy?", "--from=ada", "--timeout=120") as asker:
         question = shared.wait_for_question("Deploy?")
         shared.room.send("deny, approve only on staging", reply_to=question)
-        if shared.version == "0.2.0":
-            wait_until(lambda: any("did not count" in message.text for message in shared.room.history()))
-            shared.room.send("deny", reply_to=question)
         result = bob.finish(asker)
     assert (result.status, result.json[0]["status"]) == (FAILED_STATUS, "refused")
 
 
-@against("0.1.0", "0.2.0", "0.2.1")
 def test_marks_and_the_room_of_a_hosted_user(server: Server, shared: SharedRoom) -> None:
     def post(path: str, body: object = None, **headers: str) -> Reply:
         headers |= {"Origin": server.origin, "X_Requested_With": "unibus"}
@@ -203,8 +193,8 @@ def test_marks_and_the_room_of_a_hosted_user(server: Server, shared: SharedRoom)
     assert [line["text"] for line in shown] == ["welcome", "thanks"]
     wait_until(lambda: b"thanks" in server.request("GET", f"/api/rooms/{garden}/older", **headers).body)
 
-    # An old client skips the note on-server, and that of a user who is hosted on http://localhost.
     shared.room.add(gran)
     (room,) = shared.new.run(f"room show {shared.name}", "default")
     assert room["hosts"] == {"ada": server.origin, gran: server.origin}
-    assert not shared.run_old(f"room show {shared.name}")[0].get("hosts")
+    (old_room,) = shared.run_old(f"room show {shared.name}")
+    assert old_room.get("hosts") == (None if shared.version == OLDEST else room["hosts"])

@@ -1,4 +1,4 @@
-"""A stock host that 0.1.0 installed is upgraded, and refuses to go back. Run by `make test-compat`."""
+"""A stock host that 0.1.0 installed goes back only after a failed upgrade. Run by `make test-compat`."""
 
 import json
 
@@ -7,9 +7,11 @@ import pytest
 from tests.support.polling import wait_until
 from tests.system.deploy.server import Server
 from tests.system.deploy.test_services import (
+    BREAK_GATEWAY,
     GUIDE,
     browse,
     build_first_release,
+    build_wheel,
     install_package,
     send_alert,
     status,
@@ -45,6 +47,13 @@ def test_upgrade_keeps_phones_and_tokens(server: Server) -> None:
         pair(name)
     old = check("installed")
     assert old.startswith("0.1.0-")
+
+    server.as_alice("pipx install --force first/*.whl")
+    output = server.fail_as_alice("unibus gateway token add nas --write ops --expect 1h")
+    assert "first run unibus service upgrade" in output
+    output = server.fail_as_alice(f"unibus service upgrade {build_wheel(server, 'broken', BREAK_GATEWAY)}")
+    assert f"went back to {old}" in output
+    assert check("went-back") == old
 
     server.as_alice("cp first/*.whl . && " + " && ".join(GUIDE["Upgrade"]))
     tokens.append(server.as_alice("unibus gateway token add later --write ops").strip())

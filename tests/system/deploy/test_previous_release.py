@@ -1,4 +1,4 @@
-"""A stock host that 0.2.0 installed keeps its phones, pushes and tokens through each change of release.
+"""A stock host that the previous release installed keeps its phones, pushes and tokens through each change.
 
 Run by `make test-compat`.
 """
@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber, run_push_service
+from tests.system.compat.releases import PREVIOUS
 from tests.system.deploy.server import Server
 from tests.system.deploy.test_services import (
     CHAT,
@@ -25,11 +26,10 @@ from tests.system.deploy.test_services import (
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-OLD = "v2/bin/unibus"
-PREVIOUS = "v3/bin/unibus"
+OLD = "previous/bin/unibus"
 NEW = "unibus"
 GATEWAY = "https://alerts.example.org"
-# The service of 0.2.0 pushes only to port 443 of a public address. This one exists only on the hosts' network.
+# The service pushes only to port 443 of a public address. This one exists only on the hosts' network.
 PUSH_ADDRESS = "93.184.215.14"
 TIMEOUT = 180  # seconds
 INSTALL_NODE = "service install --domain bus.example.org"
@@ -45,6 +45,7 @@ class Household:
 
     Attributes:
         program: The `unibus` of the release that the services run.
+        old_release: The name of the release that `OLD` installs. Today's code may still have the same version.
         subscribers: By the name of their browser.
         tokens: Those that may publish to ops.
         refused_tokens: With the HTTP status that publishing gets.
@@ -55,6 +56,7 @@ class Household:
     def __init__(self, server: Server, push_service: PushService) -> None:
         self.server = server
         self.program = OLD
+        self.old_release = ""
         self.subscribers: dict[str, Subscriber] = {}
         self.tokens: list[str] = []
         self.refused_tokens: dict[str, str] = {}
@@ -111,7 +113,7 @@ class Household:
     def check(self, stage: str) -> None:
         """Use every browser and token."""
         (release,) = running_releases(self.server)
-        assert release.startswith("0.2.0-") == (self.program == OLD)
+        assert (release == self.old_release) == (self.program == OLD)
         wait_until(lambda: self.server.status(f"{GATEWAY}/v1/health") == "200", "the gateway", TIMEOUT)
         ops = self.find_room("ops")
         for browser in self.subscribers:
@@ -130,6 +132,7 @@ class Household:
 
 def install(home: Household) -> None:
     home.run(INSTALL_NODE)
+    (home.old_release,) = running_releases(home.server)
     home.run("init alice --token-file .local/share/unibus/local_files/bootstrap-token")
     home.run("recovery new --file code")
     home.tokens.append(home.run("gateway init --room ops --room cellar --room roof"))
@@ -146,20 +149,19 @@ def install(home: Household) -> None:
     home.check("installed")
 
 
-def upgrade_to_previous_release(home: Household) -> None:
-    for command in ("expect leaked 1h", "add nas --write ops --expect 1h"):
-        assert "first run unibus service upgrade" in home.server.fail_as_alice(f"unibus gateway token {command}")
-    home.program = PREVIOUS
-    home.run("service upgrade")
-    assert "cannot go back to 0.2.0" in home.server.fail_as_alice("unibus service rollback")
-
-
 def upgrade(home: Household) -> None:
     home.server.as_alice(f"{run_unibus()} service upgrade")
     home.program = NEW
 
 
-def use_new_features(home: Household) -> None:
+def upgrade_with_old_program(home: Household) -> None:
+    """The installed release must recognize today's wheel as a later release."""
+    home.run("service upgrade first/*.whl")
+    home.program = NEW
+    home.check("upgraded-again")
+
+
+def change_settings(home: Household) -> None:
     home.wait_for_room("pixel", home.find_room("roof"))
     home.post("pixel", f"rooms/{home.find_room('cellar')}/notifications/snooze", seconds=86400)
     home.post("pixel", f"rooms/{home.find_room('roof')}/notifications/set_level", level="backup", minutes=30)
@@ -170,7 +172,6 @@ def use_new_features(home: Household) -> None:
     home.post("laptop", "sources/revoke", name="leaked")
     home.refused_tokens[home.tokens.pop()] = "401"
 
-    home.run("gateway init --room ops")  # for its own heartbeat
     (cron,) = home.run_json("gateway token add cron --write ops --kind cron --expect 25h")
     home.tokens.append(cron["token"])
     wait_until(lambda: home.server.status(cron["ping_url"]) == "200", "a ping", TIMEOUT)
@@ -186,17 +187,17 @@ def use_new_features(home: Household) -> None:
 
 def roll_back(home: Household) -> None:
     home.run("service rollback")
-    home.program = PREVIOUS
+    home.program = OLD
     home.check("rolled-back")
     home.server.as_alice("systemctl --user start unibus-backup")
     home.run("service status")
     home.wait_for_room("gran", home.find_room("garden"))
-    check_new_features(home)
+    check_settings(home)
     home.run("ui unpair sold")
     home.signed_out.append("sold")
 
 
-def check_new_features(home: Household) -> None:
+def check_settings(home: Household) -> None:
     def read_rooms() -> dict[str, Any]:
         events = browse(home.server, "pixel", "events").splitlines()
         states = [json.loads(line.removeprefix("data:")) for line in events if line.startswith("data:")]
@@ -218,7 +219,7 @@ def move_to_one_address(home: Household) -> None:
 
 def return_to_separate_services(home: Household) -> None:
     home.run("service uninstall server")
-    home.program = PREVIOUS
+    home.program = OLD
     for command in (INSTALL_NODE, *INSTALL_OTHERS):
         home.run(command)
     home.check("returned")
@@ -226,13 +227,11 @@ def return_to_separate_services(home: Household) -> None:
 
 def walk_through(home: Household) -> None:
     install(home)
-    upgrade_to_previous_release(home)
     upgrade(home)
-    use_new_features(home)
+    change_settings(home)
     roll_back(home)
-    upgrade(home)
-    home.check("upgraded-again")
-    check_new_features(home)
+    upgrade_with_old_program(home)
+    check_settings(home)
     move_to_one_address(home)
     return_to_separate_services(home)
 
@@ -245,8 +244,7 @@ def test_upgrade_rollback_and_move_keep_phones_pushes_and_tokens(server: Server,
             await asyncio.to_thread(walk_through, Household(server, push_service))
 
     install_package(server)
-    server.as_alice(f"python3 -m venv v2 && v2/bin/pip install -q {build_first_release(server, '0.2.0')}")
-    server.as_alice(f"python3 -m venv v3 && v3/bin/pip install -q {build_first_release(server, '0.3.1')}")
+    server.as_alice(f"python3 -m venv previous && previous/bin/pip install -q {build_first_release(server, PREVIOUS)}")
     server.as_operator(f"ip address add {PUSH_ADDRESS}/32 dev bridge")
     with server.hosts.join_network(server.hosts_file):
         asyncio.run(run())

@@ -189,7 +189,7 @@ class World:
             await gateway.set_schedule(name, self.rng.choice(SCHEDULES))
         elif event == "miss":
             long_ago = {"set_at": time.time() - 7 * DAY, "paused_until": 0}
-            gateway.tokens.update_heartbeat(name, lambda heartbeat: heartbeat.model_copy(update=long_ago))
+            gateway.tokens.update_check_settings(name, lambda settings: settings.model_copy(update=long_ago))
         else:
             await self.post(f"{job.ping_path}/{int(event == 'failure')}")
         has_fired = job.apply(event)

@@ -249,7 +249,9 @@ async def test_a_lost_room_is_retried_and_delays_no_other_check(
 
 async def leave_as_0_3(source: Source, activity: Activity) -> None:
     gateway = source.gateway
-    gateway.tokens.update_heartbeat(source.name, lambda old: old.model_copy(update={"retired": False, "set_at": 1}))
+    gateway.tokens.update_check_settings(
+        source.name, lambda old: old.model_copy(update={"retired": False, "set_at": 1})
+    )
     with gateway.status.edit() as status:
         status.activity[source.name] = activity
         status.available_at = time.time() - 9 * DAY  # from a failed upgrade

@@ -14,7 +14,7 @@ from unibus import connect
 from unibus._machine.profile_files import ProfileFile
 from unibus.apps._sources.kinds import KINDS
 from unibus.apps._sources.management import LocalGateway
-from unibus.apps._sources.tokens import Heartbeat, Token
+from unibus.apps._sources.tokens import CheckSettings, Token
 from unibus.apps._web import serve
 from unibus.apps.gateway.server import GatewayOptions, create_app
 
@@ -82,9 +82,9 @@ async def pause_and_resume(page: Page, gateway: LocalGateway) -> None:
     await check_variants(page, "source-pause", "end of the pause")
     await submit(page, "Pause")
     await expect(summary).to_contain_text("Paused")
-    heartbeat = gateway.tokens.get("nas-backup").heartbeat
-    assert heartbeat is not None
-    assert heartbeat.paused_until - heartbeat.set_at == pytest.approx(7 * 86400, abs=60)
+    settings = gateway.tokens.get("nas-backup").heartbeat
+    assert settings is not None
+    assert settings.paused_until - settings.set_at == pytest.approx(7 * 86400, abs=60)
     await check_variants(page, "source-paused", "Resume…")
     await press(page, "Resume…")
     await submit(page, "Resume")
@@ -119,7 +119,7 @@ async def test_a_source_from_creation_to_revocation(chat: Chat, node: RunningBus
         Token(name=f"{kind}-{host}", kind=kind, write={"ops": room.id}) for kind in kinds for host in ("attic", "vps")
     ]
     secrets = [gateway.tokens.add(token) for token in tokens]
-    gateway.tokens.set_heartbeat(tokens[4].name, Heartbeat(period=600, ping_hash="", set_at=time.time() - 700))
+    gateway.tokens.set_check_settings(tokens[4].name, CheckSettings(period=600, ping_hash="", set_at=time.time() - 700))
     options = GatewayOptions(
         partial(connect, profile=gateway.profile), gateway.tokens, gateway.status, gateway.checks, 60, 1, 0, None
     )

@@ -8,7 +8,7 @@ from unibus.apps._sources import check_rules as rules
 from unibus.apps._sources.check_state import Check, Outage, Outcome, Problem, Result
 from unibus.apps._sources.schedule import Schedule, build_schedule
 from unibus.apps._sources.status import Activity
-from unibus.apps._sources.tokens import Heartbeat
+from unibus.apps._sources.tokens import CheckSettings
 from unibus.errors import InvalidInputError
 
 HOUR = 3600
@@ -24,18 +24,18 @@ class Job:
 
     def __init__(self, schedule: Schedule) -> None:
         self.now = MONDAY
-        self.heartbeat = Heartbeat(**schedule.model_dump(), ping_hash="", set_at=MONDAY, retired=True)
+        self.settings = CheckSettings(**schedule.model_dump(), ping_hash="", set_at=MONDAY, retired=True)
         self.check = Check(source="job", room_id="room")
         self.activity = Activity()
         self.sent: list[str] = []
         self.tick()
 
     def tick(self, outage: Outage | None = None) -> None:
-        self.check = rules.reconcile(self.check, self.heartbeat, self.activity, self.now)
-        self.check = rules.advance(self.check, self.heartbeat, self.now, outage)
-        self.heartbeat = self.heartbeat.settle(self.now)
+        self.check = rules.reconcile(self.check, self.settings, self.activity, self.now)
+        self.check = rules.advance(self.check, self.settings, self.now, outage)
+        self.settings = self.settings.settle(self.now)
         hours, minutes = divmod(int(self.now - MONDAY) // 60, 60)
-        while notice := rules.next_notice(self.check, self.heartbeat):
+        while notice := rules.next_notice(self.check, self.settings):
             self.sent.append(f"{notice.kind if isinstance(notice, Problem) else notice} {hours}:{minutes:02}")
             self.check = rules.confirm(self.check, notice, "1.0", self.now)
 
@@ -46,7 +46,7 @@ class Job:
             self.tick(Outage(start=start, end=self.now) if is_cut_off else None)
 
     def report(self, outcome: Outcome) -> None:
-        self.check = rules.record(self.check, self.heartbeat, Result(at=self.now, outcome=outcome))
+        self.check = rules.record(self.check, self.settings, Result(at=self.now, outcome=outcome))
 
     def play(self, story: str) -> str:
         """Take steps such as "success 27:00", which is Tuesday at three. Return the messages in the same form."""
@@ -62,11 +62,11 @@ class Job:
                 case "off-until" | "clock-to":
                     self.now = at
                 case "pause-until":
-                    self.heartbeat = self.heartbeat.model_copy(update={"set_at": start, "paused_until": at})
+                    self.settings = self.settings.model_copy(update={"set_at": start, "paused_until": at})
                 case _:
                     self.wait(at, is_cut_off=action == "cut-off-until")
             if action.endswith("off-until"):
-                self.check = rules.excuse(self.check, self.heartbeat, Outage(start=start, end=at))
+                self.check = rules.excuse(self.check, self.settings, Outage(start=start, end=at))
             self.tick()
         return ", ".join(self.sent)
 
@@ -133,7 +133,7 @@ def test_cron_deadline(cron: str, ping: str, due: str) -> None:
     job = Job(build_schedule(cron=cron, zone="Europe/Madrid"))
     job.now = datetime.fromisoformat(ping).timestamp()
     job.report("success")
-    assert rules.due_at(job.check, job.heartbeat) == datetime.fromisoformat(due).timestamp()
+    assert rules.due_at(job.check, job.settings) == datetime.fromisoformat(due).timestamp()
 
 
 @pytest.mark.parametrize(
@@ -202,13 +202,13 @@ def test_pings_that_0_3_0_took_are_retired_although_it_left_the_mark() -> None:
 )
 def test_only_a_fast_job_gets_more_time_after_an_upgrade(period: int, story: str, expected: str) -> None:
     job = Job(build_schedule(period=period))
-    job.heartbeat = job.heartbeat.model_copy(update={"retired": False})
+    job.settings = job.settings.model_copy(update={"retired": False})
     job.activity = Activity(ping_at=MONDAY + 60)
     assert job.play(story) == expected
 
 
 def test_a_fast_job_that_was_late_while_0_3_ran_stays_down() -> None:
-    heartbeat = Heartbeat(period=120, ping_hash="", set_at=MONDAY)
+    settings = CheckSettings(period=120, ping_hash="", set_at=MONDAY)
     check = Check(source="job", room_id="room")
-    check = rules.reconcile(check, heartbeat, Activity(ping_at=MONDAY), MONDAY + 300, running_at=MONDAY + 200)
+    check = rules.reconcile(check, settings, Activity(ping_at=MONDAY), MONDAY + 300, running_at=MONDAY + 200)
     assert check.problem is not None

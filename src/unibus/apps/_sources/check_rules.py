@@ -7,7 +7,7 @@ from typing import Literal
 
 from unibus.apps._sources.check_state import Check, Outage, Problem, Result
 from unibus.apps._sources.status import Activity
-from unibus.apps._sources.tokens import Heartbeat
+from unibus.apps._sources.tokens import CheckSettings
 from unibus.errors import InvalidInputError
 
 MAX_RESULTS = 100
@@ -25,56 +25,56 @@ CheckNotice = Problem | Literal["retire", "resolve"]
 """A message that a check owes to its room."""
 
 
-def due_at(check: Check, heartbeat: Heartbeat) -> float:
+def due_at(check: Check, settings: CheckSettings) -> float:
     """Return when the check is overdue without another ping."""
-    deadline = next_run(heartbeat, check.waiting_since) + heartbeat.grace
+    deadline = next_run(settings, check.waiting_since) + settings.grace
     if check.excuse:
         recovered_at = check.excuse.end
-        next_deadline = next_run(heartbeat, recovered_at) + heartbeat.grace
+        next_deadline = next_run(settings, recovered_at) + settings.grace
         deadline = max(deadline, min(next_deadline, recovered_at + MAX_EXCUSE))
     if check.started_at is not None:
-        deadline = min(deadline, check.started_at + heartbeat.grace)
+        deadline = min(deadline, check.started_at + settings.grace)
     return deadline
 
 
-def is_late(check: Check, heartbeat: Heartbeat, now: float) -> bool:
+def is_late(check: Check, settings: CheckSettings, now: float) -> bool:
     """Return whether the deadline has passed, although the check is not down yet."""
-    return check.problem is None and now >= due_at(check, heartbeat)
+    return check.problem is None and now >= due_at(check, settings)
 
 
-def state_of(check: Check, heartbeat: Heartbeat, now: float) -> SourceState:
+def state_of(check: Check, settings: CheckSettings, now: float) -> SourceState:
     """Sum up a check. A missed deadline shows even while the gateway is stopped."""
-    if heartbeat.is_paused(now):
+    if settings.is_paused(now):
         return "paused"
     if check.failed_at:
         return "failed"
-    if check.problem or is_late(check, heartbeat, now):
+    if check.problem or is_late(check, settings, now):
         return "overdue"
     return "ok" if check.ping_at else "new"
 
 
-def progress_of(check: Check, heartbeat: Heartbeat, now: float) -> Progress | None:
+def progress_of(check: Check, settings: CheckSettings, now: float) -> Progress | None:
     """Return why the last success of a check that is "ok" says nothing about the present, if that is so."""
-    if check.ping_at < heartbeat.starts_at:  # a pause or a new schedule may have dismissed a failure
+    if check.ping_at < settings.starts_at:  # a pause or a new schedule may have dismissed a failure
         return "waiting"
     if check.started_at is not None:
         return "running"
-    return "due" if now >= next_run(heartbeat, check.waiting_since) else None
+    return "due" if now >= next_run(settings, check.waiting_since) else None
 
 
-def reconcile(check: Check, heartbeat: Heartbeat, activity: Activity, now: float, running_at: float = 0) -> Check:
+def reconcile(check: Check, settings: CheckSettings, activity: Activity, now: float, running_at: float = 0) -> Check:
     """Apply what others have done: a command that set the schedule or a pause, or a gateway of 0.3 that took pings.
 
     `running_at` is the last time at which that gateway is known to have run.
     """
-    is_armed_in_room = not heartbeat.retired and not check.must_retire
+    is_armed_in_room = not settings.retired and not check.must_retire
     has_missed_pings = max(activity.ping_at, activity.failed_at) > max(check.ping_at, check.failed_at)
-    if check.starts_at != heartbeat.starts_at:
-        check = _wait_from(dismiss(check), heartbeat.starts_at).replace(starts_at=heartbeat.starts_at)
+    if check.starts_at != settings.starts_at:
+        check = _wait_from(dismiss(check), settings.starts_at).replace(starts_at=settings.starts_at)
     if is_armed_in_room or has_missed_pings:
-        check = _take_over(check, heartbeat, activity, now)
+        check = _take_over(check, settings, activity, now)
     if is_armed_in_room:
-        check = _apply_upgrade(check, heartbeat, now, running_at)
+        check = _apply_upgrade(check, settings, now, running_at)
     return check
 
 
@@ -83,13 +83,13 @@ def dismiss(check: Check) -> Check:
     return check.replace(problem=None, unsent=None)
 
 
-def record(check: Check, heartbeat: Heartbeat, result: Result) -> Check:
+def record(check: Check, settings: CheckSettings, result: Result) -> Check:
     """Apply a request to the ping URL, or a published message."""
     check = _append(check, result)
-    if heartbeat.is_paused(result.at):
+    if settings.is_paused(result.at):
         return check
     if result.outcome == "start":
-        starts_timer = heartbeat.grace > 0 and check.started_at is None
+        starts_timer = settings.grace > 0 and check.started_at is None
         return check.replace(started_at=result.at) if starts_timer else check
     if result.outcome == "failure":
         return _record_failure(check, result)
@@ -98,29 +98,29 @@ def record(check: Check, heartbeat: Heartbeat, result: Result) -> Check:
     return _wait_from(check, result.at).replace(ping_at=result.at, problem=None)
 
 
-def excuse(check: Check, heartbeat: Heartbeat, outage: Outage) -> Check:
+def excuse(check: Check, settings: CheckSettings, outage: Outage) -> Check:
     """Wait for the next run, if an outage that has ended may have cost this run's ping."""
-    if not _is_excusable(check, heartbeat, outage):
+    if not _is_excusable(check, settings, outage):
         return check
     return check.replace(excuse=outage, started_at=None)
 
 
-def advance(check: Check, heartbeat: Heartbeat, now: float, outage: Outage | None = None) -> Check:
+def advance(check: Check, settings: CheckSettings, now: float, outage: Outage | None = None) -> Check:
     """Apply the passing of time. `outage` is one that still lasts."""
     if check.problem:
         is_recent = check.alerted_at is not None and abs(now - check.alerted_at) < RESEND_INTERVAL
         return check if is_recent else _alert(check, check.problem, now)
-    if heartbeat.is_paused(now):
+    if settings.is_paused(now):
         return check
     latest_time = check.excuse.end if check.excuse else check.waiting_since
     if outage is None and latest_time > now + MAX_CLOCK_STEP:
         return _wait_from(check, min(check.waiting_since, now))
-    deadline = due_at(check, heartbeat)
-    if outage and _is_excusable(check, heartbeat, outage):
+    deadline = due_at(check, settings)
+    if outage and _is_excusable(check, settings, outage):
         deadline += MAX_EXCUSE  # an outage that never ends must not hide a dead job
     if now < deadline:
         return check
-    is_unfinished = check.started_at is not None and now >= check.started_at + heartbeat.grace
+    is_unfinished = check.started_at is not None and now >= check.started_at + settings.grace
     problem = Problem(
         kind="unfinished" if is_unfinished else "overdue", since=now, result_at=now, outage=outage or check.excuse
     )
@@ -128,9 +128,9 @@ def advance(check: Check, heartbeat: Heartbeat, now: float, outage: Outage | Non
     return _alert(check, problem, now)
 
 
-def next_notice(check: Check, heartbeat: Heartbeat | None) -> CheckNotice | None:
-    """Return what to send next. `heartbeat` is None for a check that was removed."""
-    may_retire = heartbeat is None or heartbeat.retired  # without the mark, 0.3.1 would not arm the check again
+def next_notice(check: Check, settings: CheckSettings | None) -> CheckNotice | None:
+    """Return what to send next. `settings` is None for a check that was removed."""
+    may_retire = settings is None or settings.retired  # without the mark, 0.3.1 would not arm the check again
     if check.must_retire and may_retire:
         return "retire"
     if check.unsent:
@@ -154,38 +154,38 @@ def confirm(check: Check, notice: CheckNotice, position: str, now: float) -> Che
     return check if check.unsent else check.replace(alerted_at=None)
 
 
-def next_run(heartbeat: Heartbeat, after: float) -> float:
+def next_run(settings: CheckSettings, after: float) -> float:
     """Return when a job that has reported at the time `after` should run next."""
     try:
-        return heartbeat.next_run(after + MAX_JOB_CLOCK_LEAD if heartbeat.cron else after)
+        return settings.next_run(after + MAX_JOB_CLOCK_LEAD if settings.cron else after)
     except InvalidInputError:  # such as a time zone that only the previous host knew; the alert shows the schedule
         return after
 
 
-def _is_excusable(check: Check, heartbeat: Heartbeat, outage: Outage) -> bool:
+def _is_excusable(check: Check, settings: CheckSettings, outage: Outage) -> bool:
     if check.problem or check.excuse:
         return False
-    run_at = next_run(heartbeat, check.waiting_since) - (heartbeat.period or 0) * RUN_FRACTION
+    run_at = next_run(settings, check.waiting_since) - (settings.period or 0) * RUN_FRACTION
     if check.started_at is not None:
         run_at = min(run_at, check.started_at)
-    return outage.start <= due_at(check, heartbeat) and outage.end >= run_at
+    return outage.start <= due_at(check, settings) and outage.end >= run_at
 
 
-def _take_over(check: Check, heartbeat: Heartbeat, activity: Activity, now: float) -> Check:
+def _take_over(check: Check, settings: CheckSettings, activity: Activity, now: float) -> Check:
     """Continue from the status file, which 0.3 keeps too, and which outlasts a lost check file."""
-    check = _wait_from(dismiss(check), max(heartbeat.starts_at, activity.ping_at))
+    check = _wait_from(dismiss(check), max(settings.starts_at, activity.ping_at))
     check = check.replace(ping_at=activity.ping_at, must_retire=True)
     if activity.failed_at:
         return _alert(check, Problem(kind="failed", since=activity.failed_at, result_at=activity.failed_at), now)
     return check
 
 
-def _apply_upgrade(check: Check, heartbeat: Heartbeat, now: float, running_at: float) -> Check:
+def _apply_upgrade(check: Check, settings: CheckSettings, now: float, running_at: float) -> Check:
     """Give a fast job one more period if the restart may have made it late. For other late jobs, 0.3 has paged."""
-    is_newly_late = is_late(check, heartbeat, now) and not is_late(check, heartbeat, running_at)
+    is_newly_late = is_late(check, settings, now) and not is_late(check, settings, running_at)
     if is_newly_late and now - check.ping_at < MAX_UPGRADE_SILENCE:
         return _wait_from(check, now)
-    return advance(check, heartbeat, now)
+    return advance(check, settings, now)
 
 
 def _record_failure(check: Check, result: Result) -> Check:

@@ -73,7 +73,7 @@ class Check(_Record, frozen=True):
 
     Attributes:
         source: The token's, which resolves the alert even after the token is revoked. So does `room_id`.
-        starts_at: The `Heartbeat.starts_at` that this state belongs to.
+        starts_at: The `CheckSettings.starts_at` that this state belongs to.
         waiting_since: The time after which the next run is expected.
         ping_at: When the last successful ping came, or 0.
         started_at: When the first `/start` since the job's last result came.

@@ -23,7 +23,15 @@ from unibus.apps._sources.check_state import Check, CheckFiles, Result, check_ke
 from unibus.apps._sources.checks import build_legacy_ping
 from unibus.apps._sources.schedule import Schedule
 from unibus.apps._sources.status import LastMessage, StatusFile
-from unibus.apps._sources.tokens import CHECKS_HEADER, PING_PATH, Budget, Heartbeat, Token, new_ping_secret, open_tokens
+from unibus.apps._sources.tokens import (
+    CHECKS_HEADER,
+    PING_PATH,
+    Budget,
+    CheckSettings,
+    Token,
+    new_ping_secret,
+    open_tokens,
+)
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -160,23 +168,23 @@ class LocalGateway:
         """Read what the gateway has saved of a token, and apply the changes that the gateway has yet to see."""
         activity = self.status.load().activity_of(token)
         times = [activity.message.at] if activity.message else []
-        heartbeat = token.heartbeat
-        if heartbeat is None:
+        settings = token.heartbeat
+        if settings is None:
             is_new = token.write and token.created_at and not activity.message  # before 0.3.0, nothing was recorded
             return SourceReport("new" if is_new else "ok", activity.message, max(times, default=None))
         now = time.time()
         saved = self.checks.load(check_key(token)) or Check.empty(token)
-        check = check_rules.reconcile(saved, heartbeat, activity, now, running_at=now)
+        check = check_rules.reconcile(saved, settings, activity, now, running_at=now)
         times += [result.at for result in saved.results if result.is_ping]
         return SourceReport(
-            state=check_rules.state_of(check, heartbeat, now),
+            state=check_rules.state_of(check, settings, now),
             message=activity.message,
             heard_at=max(times, default=None),
-            due_at=check_rules.due_at(check, heartbeat),
+            due_at=check_rules.due_at(check, settings),
             results=saved.results,
             ping_at=check.ping_at,
-            next_run_at=check_rules.next_run(heartbeat, check.waiting_since),
-            progress=check_rules.progress_of(check, heartbeat, now),
+            next_run_at=check_rules.next_run(settings, check.waiting_since),
+            progress=check_rules.progress_of(check, settings, now),
         )
 
     async def add(self, token: Token, schedule: Schedule | None) -> tuple[str, str | None]:
@@ -217,8 +225,8 @@ class LocalGateway:
             retired = False
         secret = new_ping_secret()
         ping_hash = token.heartbeat.ping_hash if token.heartbeat else hash_secret(secret)
-        heartbeat = Heartbeat(**schedule.model_dump(), ping_hash=ping_hash, set_at=time.time(), retired=retired)
-        self.tokens.set_heartbeat(name, heartbeat)
+        settings = CheckSettings(**schedule.model_dump(), ping_hash=ping_hash, set_at=time.time(), retired=retired)
+        self.tokens.set_check_settings(name, settings)
         return None if token.heartbeat else f"{self.url}{PING_PATH}/{secret}"
 
     async def pause(self, name: str, until: float) -> None:
@@ -235,12 +243,12 @@ class LocalGateway:
         if await self._is_before_0_4():
             raise ConstraintError(_OLD_GATEWAY)
         changes = {"set_at": now, "paused_until": until}
-        self.tokens.update_heartbeat(name, lambda heartbeat: heartbeat.model_copy(update=changes))
+        self.tokens.update_check_settings(name, lambda settings: settings.model_copy(update=changes))
 
     def resume(self, name: str) -> None:
         """End a check's pause now, if it has one."""
         self.require_check(name)
-        self.tokens.update_heartbeat(name, lambda heartbeat: heartbeat.resume(time.time()))
+        self.tokens.update_check_settings(name, lambda settings: settings.resume(time.time()))
 
     def require_check(self, name: str) -> Token:
         """Return the token with this name, or raise InvalidInputError if it has no check."""
@@ -269,7 +277,7 @@ class LocalGateway:
     async def remove_check(self, name: str) -> None:
         """Remove a token's check, which resolves its alert. Its ping URL stops working."""
         await self._retire(self.tokens.get(name))
-        self.tokens.set_heartbeat(name, None)
+        self.tokens.set_check_settings(name, None)
 
     async def revoke(self, name: str) -> None:
         """Delete a token and its check, also while the bus is down.

@@ -25,8 +25,8 @@ Access = Literal["read", "write"]
 _FORMAT = FileFormat("token file", "all of the gateway's tokens stop working", max_version=3)
 
 
-class Heartbeat(Schedule, frozen=True, extra="allow"):
-    """What is expected of a token. Times are Unix seconds.
+class CheckSettings(Schedule, frozen=True, extra="allow"):
+    """The schedule, ping URL and pause of a token's check. Times are Unix seconds.
 
     Attributes:
         ping_hash: The hash of the secret in its ping URL.
@@ -62,8 +62,8 @@ class Heartbeat(Schedule, frozen=True, extra="allow"):
 
     def settle(self, now: float) -> Self:
         """Return this as a running gateway keeps it: retired, and without a pause that is over."""
-        heartbeat = self if self.is_paused(now) else self.resume(now)
-        return heartbeat if heartbeat.retired else heartbeat.model_copy(update={"retired": True})
+        settings = self if self.is_paused(now) else self.resume(now)
+        return settings if settings.retired else settings.model_copy(update={"retired": True})
 
 
 class Budget(BaseModel, frozen=True, extra="allow"):
@@ -84,6 +84,7 @@ class Token(BaseModel, frozen=True, extra="allow"):
 
     `user` is the id of the user whom it is for, if any, and `handle` their handle. `kind` is a key of
     `kinds.KINDS`, and `created_at` is in Unix seconds, or 0 for a token from before 0.3.0.
+    `heartbeat` is the stored name for the settings of its check.
     """
 
     name: str
@@ -93,7 +94,7 @@ class Token(BaseModel, frozen=True, extra="allow"):
     write: dict[str, str] = {}
     kind: str | None = None
     created_at: float = 0
-    heartbeat: Heartbeat | None = None
+    heartbeat: CheckSettings | None = None
     budget: Budget | None = None
 
     @property
@@ -162,10 +163,10 @@ class _Content(BaseModel):
     @computed_field
     def version(self) -> int:
         """An older gateway must refuse the file for as long as it would ignore a setting."""
-        heartbeats = [token.heartbeat for token in self.tokens.values() if token.heartbeat]
-        if any(heartbeat.needs_0_4 for heartbeat in heartbeats):
+        all_settings = [token.heartbeat for token in self.tokens.values() if token.heartbeat]
+        if any(settings.needs_0_4 for settings in all_settings):
             return 3
-        return 2 if heartbeats else 1
+        return 2 if all_settings else 1
 
     def find_hash(self, name: str) -> str:
         for digest, token in self.tokens.items():
@@ -217,25 +218,25 @@ class TokenStore:
             token = content.tokens.pop(content.find_hash(name))
             if token.heartbeat:
                 ping_secret = new_ping_secret()
-                heartbeat = token.heartbeat.model_copy(update={"ping_hash": hash_secret(ping_secret)})
-                token = token.model_copy(update={"heartbeat": heartbeat})
+                settings = token.heartbeat.model_copy(update={"ping_hash": hash_secret(ping_secret)})
+                token = token.model_copy(update={"heartbeat": settings})
             content.tokens[hash_secret(secret)] = token
         return secret, ping_secret
 
-    def set_heartbeat(self, name: str, heartbeat: Heartbeat | None) -> None:
+    def set_check_settings(self, name: str, settings: CheckSettings | None) -> None:
         """Replace or remove a token's check. `LocalGateway` also allows for a gateway of 0.3."""
         with self._file.edit() as content:
             digest = content.find_hash(name)
-            content.tokens[digest] = content.tokens[digest].model_copy(update={"heartbeat": heartbeat})
+            content.tokens[digest] = content.tokens[digest].model_copy(update={"heartbeat": settings})
 
-    def update_heartbeat(self, name: str, change: Callable[[Heartbeat], Heartbeat]) -> None:
+    def update_check_settings(self, name: str, change: Callable[[CheckSettings], CheckSettings]) -> None:
         """Change a token's check, if it has one, without losing another process's change."""
         with self._file.edit() as content:
             digest = content.find_hash(name)
             token = content.tokens[digest]
             if token.heartbeat:
-                heartbeat = change(token.heartbeat)
-                content.tokens[digest] = token.model_copy(update={"heartbeat": heartbeat})
+                settings = change(token.heartbeat)
+                content.tokens[digest] = token.model_copy(update={"heartbeat": settings})
 
     def set_budget(self, name: str, budget: Budget) -> None:
         """Replace a token's budget."""

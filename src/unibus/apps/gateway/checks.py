@@ -15,7 +15,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.apps._sources import check_rules as rules
 from unibus.apps._sources.check_state import Check, CheckFiles, Outage, Outcome, Problem, Result, check_key
 from unibus.apps._sources.checks import build_notice, build_outage_note
-from unibus.apps._sources.tokens import Heartbeat, Token, TokenStore
+from unibus.apps._sources.tokens import CheckSettings, Token, TokenStore
 from unibus.apps.gateway.activity import ActivityLog
 from unibus.apps.gateway.budgets import Budgets
 from unibus.apps.gateway.bus import Bus
@@ -54,12 +54,12 @@ class _Entry:
     retry_at: float = 0
 
     @property
-    def heartbeat(self) -> Heartbeat | None:
+    def settings(self) -> CheckSettings | None:
         return self.token.heartbeat if self.token else None
 
     @property
     def notice(self) -> rules.CheckNotice | None:
-        return rules.next_notice(self.check, self.heartbeat)
+        return rules.next_notice(self.check, self.settings)
 
 
 class TokenChecks:
@@ -153,15 +153,15 @@ class TokenChecks:
             entry.token = None
             entry.check = rules.dismiss(entry.check)
 
-    def _open(self, token: Token, heartbeat: Heartbeat) -> _Entry:
+    def _open(self, token: Token, settings: CheckSettings) -> _Entry:
         key = check_key(token)
         if key not in self._entries:
             self._entries[key] = _Entry(key, Check.empty(token))
         entry = self._entries[key]
         entry.token = token
         running_at = self._activity.last_ping_before_start
-        check = rules.reconcile(entry.check, heartbeat, self._activity.get(token), time.time(), running_at)
-        if not heartbeat.retired and not entry.check.must_retire:
+        check = rules.reconcile(entry.check, settings, self._activity.get(token), time.time(), running_at)
+        if not settings.retired and not entry.check.must_retire:
             self._outages.forget()  # the server was not off: a gateway of 0.3 ran in the meantime
         self._update(entry, check)
         return entry
@@ -172,25 +172,25 @@ class TokenChecks:
         if entry.token:
             self._activity.update(entry.token, ping_at=check.ping_at, failed_at=check.failed_at)
 
-    def _list_watched(self) -> list[tuple[_Entry, Heartbeat]]:
-        return [(entry, entry.heartbeat) for entry in self._entries.values() if entry.heartbeat]
+    def _list_watched(self) -> list[tuple[_Entry, CheckSettings]]:
+        return [(entry, entry.settings) for entry in self._entries.values() if entry.settings]
 
     async def _apply_time(self) -> None:
         now = time.time()
-        is_any_late = any(rules.is_late(entry.check, heartbeat, now) for entry, heartbeat in self._list_watched())
+        is_any_late = any(rules.is_late(entry.check, settings, now) for entry, settings in self._list_watched())
         outage = await self._outages.observe(now, probe_now=is_any_late)
         if not self._outages.is_failing:
             if outage:
                 await self._recover(outage)
             await self._outages.confirm(now)
             outage = None
-        for entry, heartbeat in self._list_watched():
-            self._update(entry, rules.advance(entry.check, heartbeat, now, outage))
+        for entry, settings in self._list_watched():
+            self._update(entry, rules.advance(entry.check, settings, now, outage))
 
     async def _recover(self, outage: Outage) -> None:
         watched = self._list_watched()
-        for entry, heartbeat in watched:
-            self._update(entry, rules.excuse(entry.check, heartbeat, outage))
+        for entry, settings in watched:
+            self._update(entry, rules.excuse(entry.check, settings, outage))
             await self._save(entry)
         if outage.end - outage.start >= MIN_NOTED_OUTAGE:
             for room_id in {entry.check.room_id for entry, _ in watched}:
@@ -210,7 +210,7 @@ class TokenChecks:
         if token.heartbeat.settle(now) != token.heartbeat:
             await self._save(entry)  # after the mark, only this file says that the check must be retired
             with self._log_failure(f"cannot update the token {token.name!r}"):
-                self._tokens.update_heartbeat(token.name, lambda heartbeat: heartbeat.settle(now))
+                self._tokens.update_check_settings(token.name, lambda settings: settings.settle(now))
                 entry.token = self._tokens.get(token.name)
 
     def _start_flush(self, entry: _Entry) -> asyncio.Task[None]:

@@ -20,7 +20,7 @@ from unibus.apps._sources.check_state import Check, Result, check_key
 from unibus.apps._sources.enrollment import open_own_room
 from unibus.apps._sources.management import LocalGateway
 from unibus.apps._sources.schedule import Schedule
-from unibus.apps._sources.tokens import Heartbeat, Token
+from unibus.apps._sources.tokens import CheckSettings, Token
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)
@@ -76,17 +76,17 @@ def _add_job(gateway: LocalGateway, token: Token, schedule: Schedule, duration: 
     """Save a check whose last run began an hour ago. If that run failed, the gateway sends the alert."""
     period = schedule.period or 0
     set_at = time.time() - _HOUR - len(exit_statuses) * period
-    heartbeat = Heartbeat(**schedule.model_dump(), ping_hash="", set_at=set_at, retired=True)
+    settings = CheckSettings(**schedule.model_dump(), ping_hash="", set_at=set_at, retired=True)
     check = Check.empty(token).replace(starts_at=set_at, waiting_since=set_at)
     for number, exit_status in enumerate(exit_statuses, 1):
         start = Result(at=set_at + number * period, outcome="start")
         end = Result(at=start.at + duration * (1 + number % 5 / 20), outcome="success")
         if exit_status != "0":
             end = end.replace(outcome="failure", exit_status=exit_status)
-        check = check_rules.record(check, heartbeat, start)
-        check = check_rules.record(check, heartbeat, end)
+        check = check_rules.record(check, settings, start)
+        check = check_rules.record(check, settings, end)
     gateway.checks.save(check_key(token), check.replace(unsent=check.problem, alerted_at=None))
-    gateway.tokens.add(token.model_copy(update={"heartbeat": heartbeat}))
+    gateway.tokens.add(token.model_copy(update={"heartbeat": settings}))
 
 
 async def ask_sample_question(admin: Profile) -> None:

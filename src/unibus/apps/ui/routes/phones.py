@@ -119,7 +119,7 @@ async def _revoke(call: Call, leftover: Leftover) -> None:
         gateway = LocalGateway.find(call.client.id)
         if gateway:
             has_check = gateway.tokens.get(leftover.name).heartbeat is not None
-            # First, because ending its heartbeat can fail.
+            # First, because ending its check can fail.
             call.announce(f"revoked the source {leftover.name}", audible=has_check)
             await gateway.revoke(leftover.name)
 

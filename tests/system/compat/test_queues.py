@@ -9,7 +9,7 @@ import pytest
 
 from tests.frozen.scenario import Home, run_node
 from tests.support.polling import wait_until
-from tests.system.compat.releases import OLDEST, against
+from tests.system.compat.releases import OLDEST, against, version_of
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -54,11 +54,15 @@ def test_mixed_workers_run_each_of_their_jobs_once(old: Path, home: Home) -> Non
             commands.append(f"queue submit jobs --queue refund {refund}")
         list(threads.map(home.run, commands))
         home.run("send jobs plain")
-        old_home.run("queue submit jobs --queue charge unaddressed")
+        old_home.run("queue submit jobs --queue charge from-old-client")
         wait_until(lambda: not states_of(old_home, "charge") and not states_of(home, "refund"), "empty queues")
-    ran_in_charge = jobs_of(home, "new") + [job for job in jobs_of(home, "old") if job not in refunds]
-    assert sorted(ran_in_charge) == sorted([*charges, "plain", "unaddressed"])
-    assert sorted(jobs_of(home, "refunded")) == sorted([*refunds, "plain", "unaddressed"])
+    ran_in_charge = jobs_of(home, "new") + jobs_of(home, "old")
+    expected_refunds = [*refunds, "plain"]
+    if version_of(old) == OLDEST:
+        ran_in_charge = jobs_of(home, "new") + [job for job in jobs_of(home, "old") if job not in refunds]
+        expected_refunds.append("from-old-client")
+    assert sorted(ran_in_charge) == sorted([*charges, "plain", "from-old-client"])
+    assert sorted(jobs_of(home, "refunded")) == sorted(expected_refunds)
 
 
 @against(OLDEST)

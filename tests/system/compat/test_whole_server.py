@@ -48,7 +48,10 @@ class SharedRoom:
 
     def read_old(self) -> list[Any]:
         """Return the messages as the old client shows them. It must not warn of any."""
-        return self.old.user("bob").run_json("tail", self.name, "--since=start", "--no-follow")
+        result = self.old.user("bob").run("--json", "tail", self.name, "--since=start", "--no-follow")
+        assert result.status == 0, result
+        assert [note for note in result.err.splitlines() if "readable by" not in note] == []
+        return result.json
 
     def list_alerts(self, *, old: bool) -> dict[str, Any]:
         items = self.run_old("pending") if old else self.new.run("pending", "default")

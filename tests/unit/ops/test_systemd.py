@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from unibus._errors import StartupError
 from unibus.cli.main import group
 from unibus.deploy import release
-from unibus.errors import ConstraintError, InvalidInputError, StartupError, UpgradeRequiredError
+from unibus.errors import ConstraintError, InvalidInputError, UpgradeRequiredError
 from unibus.ops.backups import nights
 from unibus.ops.systemd import caddy, host
 from unibus.ops.systemd.host import UnitState

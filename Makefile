@@ -30,9 +30,10 @@ BROKEN := $(shell [ ! -e $(RUNTIME) ] || $(FINDS_UNIBUS) 2>/dev/null || echo rem
 remove-broken-venv:
 	rm -rf $(VENV)
 
+# An existing environment keeps its Python. Creating it again with another Python would mix the two.
 $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
-	$(PYTHON) -m venv $(VENV)
+	[ -e $@ ] || $(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
 	$(PIP) --require-hashes -r $(VENV)/runtime.txt
 	$(PIP) --editable .

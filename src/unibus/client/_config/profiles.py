@@ -315,7 +315,7 @@ def _follow_move(saved: Profile) -> Profile:
 
 
 def _find_copy(path: Path | None) -> Path | None:
-    """If `path` is unreadable, return the corresponding file in this user's unibus directories, or None.
+    """If `path` is unreadable, return the corresponding file in this user's own directories, or None.
 
     `path` must be in a unibus directory of another home directory, which may be from another operating system.
     """

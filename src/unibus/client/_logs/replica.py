@@ -460,7 +460,7 @@ class LogReplica:
     ) -> None:
         """Verify `records` up to the upgrade to an unsupported level, save that head and raise `UpgradeRequiredError`.
 
-        A newer version of unibus may have saved a later head, which this version cannot verify. So by rule 6, the
+        A newer release may have saved a later head, which this version cannot verify. So by rule 6, the
         records are applied to a copy of the state that other tasks read.
 
         A later saved head at a supported level means a fork. Without this check, anyone who was ever entitled to raise

@@ -48,7 +48,7 @@ from unibus.errors import (
     UnknownUserError,
     UpgradeRequiredError,
 )
-from unibus.model.directory.device_rules import require_new_name
+from unibus.model.directory.device_rules import NEW_IDENTITY_RULE, require_new_name
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_device_name, check_handle
 
@@ -194,8 +194,7 @@ async def _redeem(
             on_digits=on_digits,
         )
     except ConstraintError as error:
-        # Only the node's text tells the cause: all rules share one code, and an invitee cannot read the directory.
-        if error.message.startswith("this identity "):  # it has been on the bus; the token is still unused
+        if error.extra.get("rule") == NEW_IDENTITY_RULE:  # the token is still unused
             raise ConstraintError(f"{error.message.partition(':')[0]}; {NEW_IDENTITY_ADVICE}") from error
         raise
     user = directory.user_of(identity.device)

@@ -60,6 +60,7 @@ class Problem(Response):
     retry_after: float | None = None
     server_time: int | None = None
     incident: str | None = None
+    rule: str | None = None
 
 
 def to_problem(error: UnibusError) -> dict[str, object]:

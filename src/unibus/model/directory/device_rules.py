@@ -29,6 +29,9 @@ from unibus.model.bodies import (
 from unibus.model.directory.state import FIRST_DEVICE_NAME, DirectoryState
 from unibus.model.records import Record
 
+NEW_IDENTITY_RULE = "new-identity"
+"""The `rule` of the error for a key that has already been on the bus."""
+
 
 def check_signer_rank(state: DirectoryState, device: DeviceId, body: StrictModel) -> None:
     """Require the recovery key, if the signer's user has one, for the changes that could make a theft permanent.
@@ -62,10 +65,11 @@ def require_new_key(state: DirectoryState, device: DeviceId) -> None:
     existing = state.devices.get(device)
     if existing is None:
         return
-    # Clients that join recognize these two errors by the words "this identity".
+    # Clients before 0.5 recognize these two errors by the words "this identity".
     if existing.revoked is None:
-        raise ConstraintError(f"this identity is already on the bus as {state.handle_of(existing.user)}")
-    raise ConstraintError("this identity is permanently revoked: use a new identity")
+        handle = state.handle_of(existing.user)
+        raise ConstraintError(f"this identity is already on the bus as {handle}", rule=NEW_IDENTITY_RULE)
+    raise ConstraintError("this identity is permanently revoked: use a new identity", rule=NEW_IDENTITY_RULE)
 
 
 def require_card_for(state: DirectoryState, card: DeviceCard, user: str) -> None:

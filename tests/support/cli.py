@@ -5,7 +5,8 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -79,6 +80,22 @@ class CliUser:
             finally:
                 process.kill()
         return _build_result(process.returncode, out or b"", err)
+
+    @contextmanager
+    def serve(self, *arguments: str, log: Path) -> Iterator[str]:
+        """Run a command that serves, and yield its first line. The command must then stop cleanly on SIGTERM."""
+        log.write_bytes(b"")
+        output, child_output = forkserver.pipe()
+        process = forkserver.launch(
+            "unibus", arguments, self.home, self.environment, (forkserver.DEVNULL, child_output, log)
+        )
+        with output, open(output.fileno(), closefd=False) as lines:
+            try:
+                yield lines.readline()
+            finally:
+                process.terminate()
+                result = _build_result(forkserver.wait(process, COMMAND_TIMEOUT), b"", log.read_bytes())
+                assert result.status == 0, result
 
     def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
         """Run a command to completion."""

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 import aiohttp
 from yarl import URL
@@ -86,16 +87,11 @@ async def serve_gateway(
 @contextmanager
 def run_gateway(user: CliUser, *flags: str) -> Iterator[str]:
     """Yield the gateway's URL. Afterwards, check that it stops cleanly and has logged no token or crash."""
-    process = user.start("--json", "gateway", "--port", "0", *flags)
-    assert process.stdout is not None
-    try:
-        yield json.loads(process.stdout.readline())["url"]
-    finally:
-        process.terminate()
-        result = user.finish(process)
-        assert result.status == 0, result
-        log = re.sub(r"with bus [\w-]{43}", "with bus ID", result.err)  # a random id can contain a secret's prefix
-        assert "tk_" not in log, log
-        assert "pk_" not in log, log
-        assert "internal error" not in log, log
-        assert "Error handling request" not in log, log
+    with NamedTemporaryFile("r") as log_file:
+        with user.serve("--json", "gateway", "--port", "0", *flags, log=Path(log_file.name)) as first_line:
+            yield json.loads(first_line)["url"]
+        log = re.sub(r"with bus [\w-]{43}", "with bus ID", log_file.read())  # a random id can contain a secret's prefix
+    assert "tk_" not in log, log
+    assert "pk_" not in log, log
+    assert "internal error" not in log, log
+    assert "Error handling request" not in log, log

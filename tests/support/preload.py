@@ -6,6 +6,9 @@ from importlib import import_module
 
 from pydantic import BaseModel
 
+import unibus.apps._sources.management
+import unibus.apps.gateway.server
+import unibus.apps.pager.system.problems
 import unibus.cli
 import unibus.client.client
 import unibus.server.daemon.main

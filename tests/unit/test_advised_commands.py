@@ -83,7 +83,7 @@ _PROSE = {"accepts", "and", "control", "errors", "exception", "is", "job", "mana
 _PROSE |= {"could", "for", "log", "notifications", "on", "private", "run", "source", "to", "wrote"}
 # Files that also name the options of other programs, or style variables.
 _FOREIGN_OPTIONS = re.compile(
-    r"server/backup/age|apps/(_sources/kinds|hook/agents)|apps/ui/static/common/components|ops/(serve/(checks|parts)|systemd)"
+    r"server/backup/age|apps/(_sources/kinds|hook/agents)|apps/ui/static/common/components|ops/(serve/(checks|components)|systemd)"
     r"|deploy/(cluster/(bundle|host_facts|workspace)|hosts/remote|node_installer|pins|release)"
 )
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*\*?")

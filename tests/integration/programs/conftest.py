@@ -2,16 +2,29 @@
 
 import secrets
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
+from tests.support.bus import RunningBus
 from unibus import sync
+from unibus._loop_thread import LoopThread
 from unibus.testing import TemporaryBus
+
+
+class ForkedBus(TemporaryBus):
+    """Forks its daemon, which saves the start of an interpreter for each test that changes the bus."""
+
+    def start(self) -> None:
+        node = RunningBus(self._directory / "data", "--http-bind", self._http, "--nats-bind", self._nats, process=True)
+        thread = self._daemon.enter_context(closing(LoopThread()))
+        thread.run(node.start())
+        self._daemon.callback(lambda: thread.run(node.stop()))
 
 
 @pytest.fixture(scope="module")
 def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemporaryBus]:
-    with TemporaryBus(tmp_path_factory.mktemp("bus")) as bus:
+    with ForkedBus(tmp_path_factory.mktemp("bus")) as bus:
         yield bus
 
 

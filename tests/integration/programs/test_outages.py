@@ -125,6 +125,7 @@ async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
 
 
 @pytest.mark.slow
+@pytest.mark.changes_bus
 async def test_mcp_exits_if_it_finds_its_user_revoked_after_an_outage(
     bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path
 ) -> None:

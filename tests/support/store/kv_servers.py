@@ -22,6 +22,7 @@ import structlog
 from nats.aio.client import Client
 
 from tests.support.polling import wait_until
+from tests.support.processes import freeze
 from unibus.crypto.encoding import dump_json
 from unibus.deploy.ports import free_ports
 from unibus.ops.systemd.host import is_listening
@@ -50,8 +51,11 @@ class JetStreamServer:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env={}, start_new_session=True)
 
     def send_signal(self, signum: signal.Signals) -> None:
-        """Send a signal, and wait for the server to exit if the signal is fatal."""
+        """Send a signal, and wait until the server has stopped or exited if the signal asks for that."""
         assert self.process is not None
+        if signum == signal.SIGSTOP:
+            freeze(self.process.pid)
+            return
         self.process.send_signal(signum)
         if signum in (signal.SIGKILL, signal.SIGTERM):
             self.process.wait()

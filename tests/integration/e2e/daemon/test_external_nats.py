@@ -148,7 +148,7 @@ async def test_recovers_from_a_server_crash(data_dir: Path, external: NatsServer
                 assert await bob_reader.wait_for(1) == ["before"]
                 await external.kill()
                 report = await wait_for_health(daemon, lambda health_report: health_report["status"] == "degraded")
-                assert any("the broker is down" in str(reason) for reason in report["reasons"])  # type: ignore[attr-defined]  # JSON
+                assert any("the broker is down" in str(reason) for reason in report["reasons"])  # JSON
                 future = room.send_nowait("meanwhile")
                 await external.start()
                 await future

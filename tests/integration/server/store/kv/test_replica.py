@@ -204,12 +204,16 @@ async def test_append_that_times_out_in_the_queue_is_not_written(
         server.send_signal(signal.SIGSTOP)
         try:
             appends = [store.append(Append("audit", None, b"%d" % number)) for number in range(5)]
-            _, *queued = await asyncio.gather(*appends, return_exceptions=True)
+            errors = await asyncio.gather(*appends, return_exceptions=True)
         finally:
             server.send_signal(signal.SIGCONT)
-        assert all("timed out behind other writes" in str(error) for error in queued)
+        # The first write times out at about the same moment as the queue, so the second may still get its turn.
+        refused = {b"%d" % number for number, error in enumerate(errors) if "behind other writes" in str(error)}
+        assert refused >= {b"2", b"3", b"4"}
         await store.append(Append("audit", None, b"later"))
-        assert [entry.value for entry in await store.entries("audit", 0, 9) if entry.value != b"0"] == [b"later"]
+        written = {entry.value for entry in await store.entries("audit", 0, 9)}
+        assert b"later" in written
+        assert not written & refused
 
 
 async def test_two_writers_never_overlap(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:

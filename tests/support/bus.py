@@ -99,16 +99,18 @@ async def run_bus(
 
 @contextmanager
 def run_bus_sync(home: Path, *flags: str) -> Iterator[RunningBus]:
-    """Run a new node for blocking code, or for tests on several event loops. The daemon must stop cleanly.
+    """Run a node for blocking code, or for tests on several event loops. The daemon must stop cleanly.
 
     It starts as if a user had run it in `home`, so `unibus init` finds the bootstrap token there. The node's own event
     loop runs in a thread: do not await its `start`, `stop` or `kill`.
     """
     bus = RunningBus(home / "local_files", *flags, process=True)
+    is_new = not bus.data_dir.exists()
     with closing(LoopThread()) as thread:
         try:
             daemon = thread.run(bus.launch(launcher=fork_as_user))
-            thread.run(daemon.wait_for_banner(lambda banner: b" init " in banner))
+            if is_new:
+                thread.run(daemon.wait_for_banner(lambda banner: b" init " in banner))
             yield bus
             thread.run(bus.stop())
             assert daemon.process.returncode == 0, daemon.stderr

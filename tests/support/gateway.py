@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import shutil
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
@@ -42,9 +43,14 @@ class AppBus:
         return self.app.run_ok("gateway", "token", "add", name, *scope).strip()
 
 
-async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
+def _describe_bus(url: str, directory: Path) -> AppBus:
     bus = AppBus(url, identity("ada"), CliUser(directory / "app", url))
     bus.app.environment["UNIBUS_IDENTITY"] = str(bus.app.identity)
+    return bus
+
+
+async def populate(url: str, data_dir: Path, directory: Path) -> AppBus:
+    bus = _describe_bus(url, directory)
     await create_test_bus(url, (data_dir / "bootstrap-token").read_text().strip())
     async with connect(url, bus.ada) as client:
         await add_moved_user(client, "app", first_identity("app"), new_identity(bus.app.identity))
@@ -58,6 +64,14 @@ def run_app_bus(directory: Path) -> Iterator[AppBus]:
     with run_bus_sync(directory) as daemon:
         bus = asyncio.run(populate(daemon.url, daemon.data_dir, directory))
         yield replace(bus, nats_port=daemon.ports[1])
+
+
+@contextmanager
+def run_app_bus_copy(original: Path, directory: Path) -> Iterator[AppBus]:
+    """Run a copy of the files that `run_app_bus` left in `original`, which halves the cost of a new bus."""
+    shutil.copytree(original, directory, dirs_exist_ok=True)
+    with run_bus_sync(directory) as daemon:
+        yield replace(_describe_bus(daemon.url, directory), nats_port=daemon.ports[1])
 
 
 @asynccontextmanager

@@ -1,14 +1,21 @@
 """Deliveries: authorization, start position, limits and flow control."""
 
 import asyncio
+import os
 import secrets
+import signal
+from pathlib import Path
 
 import pytest
 
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection
 from tests.support.polling import eventually
+from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import BrokerUnavailableError
+from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM
+from unibus.server.broker import system_connections
+from unibus.server.broker.consumers import manager
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
 from unibus.server.broker.process.config import MAX_PENDING
@@ -278,3 +285,27 @@ async def test_advisory_after_shutdown_leaves_no_task(harness: BrokerHarness) ->
     await harness.broker.stop()
     session.consumers.on_deleted(delivery.token)
     await eventually(lambda: "consumer deletion retry" not in {task.get_name() for task in asyncio.all_tasks()})
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_delivery_that_is_replaced_while_it_opens_blocks_logins_only_after_a_removal(
+    harness: BrokerHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_removed: bool
+) -> None:
+    """A reader replaces a delivery that a starved nats-server is too slow to open, or to delete."""
+    monkeypatch.setattr(system_connections, "JETSTREAM_TIMEOUT", 0.5)
+    monkeypatch.setattr(manager, "DELETE_TIMEOUT", 0.1)
+    consumers = harness.broker.supervisor.running().consumers
+    user = harness.member(ROOM).user
+    replies: asyncio.Queue[bytes] = asyncio.Queue()
+    (pid,) = nats_server_pids(tmp_path)
+    freeze(pid)
+    try:
+        for request in ({"token": TOKEN}, {"token": secrets.token_urlsafe(16), "replaces": TOKEN}):
+            await consumers.request(user, dump_json({"room": ROOM, **request}), replies.put)
+            await harness.policy.calls.get()
+        if is_removed:
+            await consumers.revoke(user, ROOM)
+        await eventually(lambda: replies.qsize() == 2)
+        assert consumers.has_pending_revocation(user) == is_removed
+    finally:
+        os.kill(pid, signal.SIGCONT)

@@ -99,6 +99,8 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._deletions: dict[str, _PendingDeletion] = {}
+        self._opening: dict[registry.Delivery, bool] = {}
+        """The deliveries that are being opened, and whether `revoke` was called for each meanwhile."""
         self._retry_task: asyncio.Task[None] | None = None
         self._workers = BackgroundTasks(log_errors(log.error))
         self._in_flight: Counter[str] = Counter()
@@ -124,6 +126,9 @@ class ConsumerManager:
         deliveries = self._registry.for_user(user, room)
         for delivery in deliveries:
             self._registry.remove(delivery.token)
+        for delivery in self._opening:  # a delivery that was replaced meanwhile may still get its consumer
+            if delivery.user == user and room in {None, delivery.room}:
+                self._opening[delivery] = True
         # Include deletions in progress for other reasons: if one fails, it keeps delivering to a removed member.
         closing = (deletion.delivery for deletion in self._deletions.values() if not deletion.revoked)
         deliveries += [delivery for delivery in closing if delivery.user == user and room in {None, delivery.room}]
@@ -185,13 +190,17 @@ class ConsumerManager:
         delivery = request.delivery
         await self._authorize(delivery)
         self._registry.add(delivery)
+        self._opening[delivery] = False
         try:
             return await self._start_delivery(request)
         except BaseException as error:
-            # The reader has lost access if `revoke` removed the delivery meanwhile, or if this is not a broker failure.
-            revoked = self._registry.remove(delivery.token) is None or not isinstance(error, BrokerUnavailableError)
+            self._registry.remove(delivery.token)
+            # Any error but a broker failure may mean that the reader has lost access.
+            revoked = self._opening[delivery] or not isinstance(error, BrokerUnavailableError)
             await self._delete(delivery, revoked=revoked)
             raise
+        finally:
+            del self._opening[delivery]
 
     async def _start_delivery(self, request: registry.DeliveryRequest) -> dict[str, object]:
         """Make JetStream push the room's frames to the reader, and return the response."""
@@ -250,8 +259,10 @@ class ConsumerManager:
         return info
 
     def _check_open(self, delivery: registry.Delivery) -> None:
-        if delivery not in self._registry:
+        if self._opening[delivery]:
             raise NotFoundError
+        if delivery not in self._registry:
+            raise BrokerUnavailableError("the delivery was closed while it was being opened: try again")
 
     async def _seek(self, request: registry.DeliveryRequest, after: int, numbering: Numbering) -> tuple[int, int]:
         """Return the frame number to start after, and the number of the room's last frame."""

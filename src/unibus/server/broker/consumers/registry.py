@@ -153,9 +153,9 @@ class ConsumerRegistry:
             InvalidInputError: Its token is in use.
             LimitReachedError: Its user has too many deliveries.
         """
-        user_deliveries = self._by_user.setdefault(delivery.user, {})
         if delivery.token in self._by_token:
             raise InvalidInputError("this token is in use: choose a random one for each delivery")
+        user_deliveries = self._by_user.setdefault(delivery.user, {})
         if len(user_deliveries) >= MAX_DELIVERIES_PER_USER:
             raise LimitReachedError(f"limit of {MAX_DELIVERIES_PER_USER} open deliveries per user reached: close some")
         user_deliveries[delivery.token] = self._by_token[delivery.token] = delivery

@@ -61,6 +61,10 @@ class TokenBuckets:
     def __len__(self) -> int:
         return len(self._buckets)
 
+    def available(self, key: str, now: float) -> float:
+        """Return the number of tokens in the bucket of `key`."""
+        return self._buckets[key].available(now) if key in self._buckets else self._burst
+
     def acquire_or_delay(self, key: str, now: float, tokens: int = 1) -> float:
         """Take tokens from the bucket of `key` and return 0, or return the seconds until it has enough."""
         return self._bucket(key).acquire_or_delay(now, tokens) if self._rate else 0.0

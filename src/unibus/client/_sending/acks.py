@@ -1,5 +1,7 @@
 """Parses the node's reply to a published frame (a JetStream PubAck)."""
 
+from contextlib import suppress
+
 from unibus._errors import StorageUnavailableError, http_status
 from unibus.client._nats.connection import parse_reply
 from unibus.errors import (
@@ -49,6 +51,15 @@ def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError |
             return sequence
         case _:
             return None
+
+
+def is_pending_notice(data: bytes) -> bool:
+    """Return whether a temporary failure only says that a busy node is still trying to store the frame."""
+    with suppress(InvalidInputError):
+        match parse_reply(data):
+            case {"error": {"pending": True}}:
+                return True
+    return False
 
 
 def retry_delay(error: RateLimitedError) -> float:

@@ -20,7 +20,7 @@ from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager
-from unibus.client._sending.acks import read_ack, retry_delay
+from unibus.client._sending.acks import is_pending_notice, read_ack, retry_delay
 from unibus.client._sending.batching import Batch, Batcher, CongestionWindow, PublishFuture
 from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.sealer import FrameSealer, SealFunction, unix_ms
@@ -49,6 +49,7 @@ class _InFlight:
     expires_at: float
     due: bool = True  # publish at the next opportunity
     sent_at: float | None = None  # None while no reply is expected
+    retry_at: float = inf  # when the expected reply is overdue
     unrejected_attempts: int = 0  # publishes that were not rejected, and so may have been stored
     rejection: UnibusError | None = None  # why the node rejected the latest attempt
     backoff: Iterator[float] = field(default_factory=lambda: backoff_delays(initial=0.005, cap=MAX_RETRY_DELAY))
@@ -257,6 +258,7 @@ class Outbox:
     async def _publish(self, in_flight: _InFlight, connection: BrokerConnection) -> None:
         in_flight.due = False
         in_flight.sent_at = self._timers.time()
+        in_flight.retry_at = in_flight.sent_at + ACK_TIMEOUT
         in_flight.rejection = None
         in_flight.unrejected_attempts += 1
         reply = f"{connection.inbox}.{self._room}.{in_flight.id}"
@@ -295,7 +297,7 @@ class Outbox:
         """Fail the frame after the send timeout, or publish it again if its acknowledgement is overdue."""
         if now >= in_flight.expires_at:
             self._finish(in_flight, self._error_for(in_flight))
-        elif in_flight.sent_at is not None and now >= in_flight.sent_at + ACK_TIMEOUT:
+        elif in_flight.sent_at is not None and now >= in_flight.retry_at:
             in_flight.sent_at = None
             self._congestion.record_timeout()
             self._probe_and_retry()
@@ -316,8 +318,11 @@ class Outbox:
         in_flight = self._in_flight
         if in_flight is None or msg.subject.rpartition(".")[2] != in_flight.id:
             return
-        sent_at, in_flight.sent_at = in_flight.sent_at, None
         outcome = read_ack(msg.data, msg.headers)
+        if outcome is None and is_pending_notice(msg.data):
+            in_flight.retry_at = self._timers.time() + ACK_TIMEOUT  # a retry would only add to the node's load
+            return
+        sent_at, in_flight.sent_at = in_flight.sent_at, None
         if outcome is None:
             self._on_temporary_failure()
             return

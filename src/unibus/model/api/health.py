@@ -29,6 +29,7 @@ ReasonCode = Literal[
     "messages-unwritable",
     "node-down",
     "not-durable",
+    "overloaded",
 ]
 """The kind of problem that a reason describes. A code is stable, while a reason's text may change in any release."""
 

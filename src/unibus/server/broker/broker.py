@@ -18,6 +18,7 @@ from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.context import BrokerHooks, SessionContext
+from unibus.server.broker.ingest.overload import OVERLOADED
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.status import NatsStatus
 from unibus.server.broker.session.services import NatsSession
@@ -150,6 +151,8 @@ class Broker:
             problems += session.limits.problems
         if session and session.quota and session.quota.exceeded:
             problems.append(QUOTA_EXCEEDED)
+        if session and session.ingest.is_overloaded:
+            problems.append(OVERLOADED)
         return [problem for problem in problems if problem]
 
     def open_relay(
@@ -184,6 +187,7 @@ class Broker:
         the room.
         """
         if (session := self.supervisor.session) is not None:
+            session.ingest.revoke(user, room)
             await session.members.disconnect(user, room)
 
     async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> list[str]:
@@ -218,6 +222,7 @@ class Broker:
     async def disconnect(self, user: str) -> None:
         """Close all connections and deliveries of a user before returning."""
         if (session := self.supervisor.session) is not None:
+            session.ingest.revoke(user, None)
             await session.members.disconnect(user, None)
 
 
@@ -238,7 +243,7 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
 
 def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
     """Return the codes of the reasons that the broker may currently report."""
-    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low"}
+    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded"}
     if storage_problem:
         codes[storage_problem] = "messages-unwritable"
     if session:

@@ -28,7 +28,7 @@ class BrokerHooks:
         on_delivery_rejected: Called when a delivery cannot be opened.
         on_scale: Called before an operator raises a replica count.
         on_limit_exceeded: Called when a user is banned or exceeds the storage quota.
-        on_frame_stored: Called with the size of each newly stored frame.
+        on_frame_stored: Called with each newly stored frame's size, and the seconds since the node received it.
         on_frame_rejected: Called with the error code of each rejected frame.
     """
 
@@ -36,7 +36,7 @@ class BrokerHooks:
     on_delivery_rejected: DeliveryRejectedHook = lambda _user, _room, _error: None
     on_scale: ScaleHook = _ignore_scale
     on_limit_exceeded: Callable[[str, UnibusError], None] = lambda _user, _error: None
-    on_frame_stored: Callable[[int], None] = lambda _size: None
+    on_frame_stored: Callable[[int, float], None] = lambda _size, _seconds: None
     on_frame_rejected: Callable[[str], None] = lambda _code: None
 
 

@@ -85,6 +85,8 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     cluster = health.cluster
     quorum = health.store.engine == "sqlite" or bool(health.store.quorum and (cluster is None or cluster.quorum))
     yield _gauge("healthy", "Whether /healthz reports ok.", health.status == "ok")
+    is_overloaded = "overloaded" in health.reason_codes.values()
+    yield _gauge("overloaded", "Whether this node cannot keep up with its senders.", is_overloaded)
     yield _gauge("quorum", "Whether this node reaches a majority of replicas.", quorum)
     yield _gauge("highly_available", "Whether the bus survives the loss of a node.", not health.availability_problem)
 
@@ -163,6 +165,12 @@ class Metrics:
         self.forced_disconnects = self.counter("broker_forced_disconnects", "Users disconnected for exceeding a limit.")
         self._stored_frames = self.counter("ingested_frames", "Frames stored. Each has one or more messages.")
         self._stored_bytes = self.counter("ingested_bytes", "Total size of the frames stored.")
+        self._ingest_duration = Histogram(
+            "unibus_ingest_duration_seconds",
+            "Time from receiving a frame to storing it.",
+            buckets=(0.005, 0.02, 0.1, 0.5, 2, 10),
+            registry=self.registry,
+        )
         self._rejected_frames = self.counter("rejected_frames", "Frames rejected by the ingest service.", "reason")
         for error in _FRAME_ERRORS:  # rate() would miss the first rejection of a series that does not start at 0
             self._rejected_frames.labels(error.code)
@@ -191,8 +199,9 @@ class Metrics:
         self._state = _StateCollector(directory, data_dir, damage, get_health)
         self.registry.register(self._state)
 
-    def count_stored_frame(self, size: int) -> None:
-        """Count a newly stored frame of `size` bytes."""
+    def count_stored_frame(self, size: int, seconds: float) -> None:
+        """Count a frame of `size` bytes that took `seconds` to store."""
+        self._ingest_duration.observe(seconds)
         self._stored_frames.inc()
         self._stored_bytes.inc(size)
 

@@ -274,16 +274,25 @@ class JetStream:
         return response
 
     async def _publish(self, messages: Sequence[Publication]) -> int:
-        *others, last = messages
-        headers = dict(last.headers)
-        if others:
-            batch = secrets.token_hex(16)
-            for number, message in enumerate(others, 1):
-                position = {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(number)}
-                await self.client.publish(message.subject, message.data, headers={**message.headers, **position})
-            headers |= {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(len(messages)), "Nats-Batch-Commit": "1"}
-        ack = await self._context.publish(last.subject, last.data, headers=headers)
+        *others, last = as_batch(messages)
+        for message in others:
+            await self.client.publish(message.subject, message.data, headers=dict(message.headers))
+        ack = await self._context.publish(last.subject, last.data, headers=dict(last.headers))
         return ack.seq
+
+
+def as_batch(messages: Sequence[Publication]) -> Sequence[Publication]:
+    """Add the headers that make several messages one atomic batch (NATS ADR-50). JetStream stores those headers."""
+    if len(messages) == 1:
+        return messages
+    batch_id = secrets.token_hex(8)
+    batch = []
+    for number, message in enumerate(messages, 1):
+        headers = {**message.headers, "Nats-Batch-Id": batch_id, "Nats-Batch-Sequence": str(number)}
+        if number == len(messages):
+            headers["Nats-Batch-Commit"] = "1"
+        batch.append(Publication(message.subject, message.data, headers))
+    return batch
 
 
 def is_newer(config: Mapping[str, Any], key: str, supported: int) -> bool:

@@ -33,6 +33,7 @@ _CONDITIONS = {
     "blobs-nearly-full": "has almost no space left for files",
     "broker-down": "cannot deliver messages",
     "not-durable": "could lose messages in a power cut",
+    "overloaded": "cannot keep up with its messages",
     "clock": "has the wrong time",
     "certificate": "has a problem with its certificate",
     "data-damaged": "has damaged data",

@@ -36,21 +36,30 @@ _LITERAL_SUBJECT = re.compile(r"[\w-]+(?:\.[\w-]+)+", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """Why a frame was not acknowledged. Codes 429 and 503 are retryable; all others are final."""
+    """Why a frame was not acknowledged. Codes 429 and 503 are retryable; all others are final.
+
+    With `pending`, the node is still trying to store the frame, so the sender need not retry.
+    """
 
     code: int
     type: str
     description: str
+    pending: bool = False
 
     def encode(self) -> bytes:
         """Return the reply, in the format of a JetStream PubAck error."""
         error: dict[str, object] = {"code": self.code, "type": self.type, "description": self.description}
         if self.type == RateLimitedError.code:
             error["retry_after"] = RETRY_AFTER
+        if self.pending:
+            error["pending"] = True
         return dump_json({"error": error})
 
 
 NOT_A_WRITER = Rejection(403, ForbiddenError.code, "no write permission in this room: ask one of its owners")
+STILL_PENDING = Rejection(
+    503, BrokerUnavailableError.code, "the node is busy, and has not stored the frame yet", pending=True
+)
 
 
 def rate_limited(limit: str) -> Rejection:

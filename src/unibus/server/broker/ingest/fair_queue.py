@@ -1,16 +1,18 @@
 """Bounded per-user queues of frames, served round-robin. No I/O.
 
-JetStream stores frames in arrival order, one disk sync after another. Allowing each user only a few frames in flight
-keeps the backlog here, where other users can overtake it.
+JetStream stores frames in arrival order. Allowing each user only a few frames in flight keeps the backlog here, where
+other users can overtake it.
 """
 
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
+from functools import cached_property
 
-from unibus.server.broker.ingest.admission import Rejection, rate_limited, unavailable
+from unibus.model.subjects import room_messages
+from unibus.server.broker.ingest.admission import Rejection, deduplication_id, rate_limited, unavailable
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PendingFrame:
     """A frame to be stored. `reply` may be empty; `received_at` is in seconds of a monotonic clock."""
 
@@ -19,6 +21,15 @@ class PendingFrame:
     data: bytes
     reply: str
     received_at: float
+
+    @property
+    def subject(self) -> str:
+        return room_messages(self.room, self.user)
+
+    @cached_property
+    def id(self) -> str:
+        """The frame's `Nats-Msg-Id`."""
+        return deduplication_id(self.subject, self.data)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,10 @@ only after JetStream has acknowledged a frame, and a frame that is retried after
 
 import asyncio
 import contextlib
-import json
+import math
 import time
 from functools import partial
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 import nats.errors
@@ -27,9 +28,13 @@ from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderRateLimiter, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import FairQueue, PendingFrame
+from unibus.server.broker.ingest.group_commit import GroupCommit
+from unibus.server.broker.ingest.overload import OVERLOADED, SLOW_SECONDS, OverloadDetector
 from unibus.server.broker.ingest.quota import MessageQuota
+from unibus.server.broker.ingest.writer import FrameSummary, FrameWriter, Outcome, Refused, Stored
 from unibus.server.broker.settings.cluster import node_local
 from unibus.server.broker.settings.options import BusAuth
+from unibus.server.services.interfaces import RevokedAccess
 
 QUEUE_TIMEOUT = 5.0
 """Seconds after which a frame that has not been sent to JetStream is rejected."""
@@ -37,6 +42,19 @@ IDLE_TIMEOUT = 30.0
 """Seconds for which a user's subscriptions are kept after their last login, at least."""
 ACK_TIMEOUT = 2.0
 """Seconds to wait for JetStream. Short, because frames lost in a leader election stay in flight until then."""
+STANDALONE_TIMEOUT = 30.0
+"""Replaces `QUEUE_TIMEOUT` and `ACK_TIMEOUT` on a standalone node, where a retry would only add to the load."""
+NOTICE_INTERVAL = 2.0
+"""Seconds between a standalone node's notices that a frame is still pending. Clients retry after 3 s of silence."""
+_OVERLOAD_LOG_INTERVAL = 600.0  # seconds
+_ACCESS_CHANGED = unavailable("your access changed while the frame was waiting: try again")
+
+
+class _Notice(NamedTuple):
+    """The next notice to a frame's reply subject that the frame is still pending."""
+
+    reply: str
+    timer: asyncio.TimerHandle
 
 
 class IngestService:
@@ -66,7 +84,6 @@ class IngestService:
         self._connections = connections
         self._replies = replies
         self._idle: set[str] = set()
-        self._core = core
         self._members = members
         self._consumers = consumers
         self._quota = quota
@@ -76,13 +93,35 @@ class IngestService:
         self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._workers = BackgroundTasks(log_errors(context.log.error))
         self._closed = False
+        self._is_standalone = context.options.is_standalone
+        self._queue_timeout = STANDALONE_TIMEOUT if self._is_standalone else QUEUE_TIMEOUT
+        ack_timeout = STANDALONE_TIMEOUT if self._is_standalone else ACK_TIMEOUT
+        self._writer = FrameWriter(core, context.loss_detector, ack_timeout, self._count_stored)
+        self._group_commit = GroupCommit(self._writer, self._check_not_revoked)
+        self._notices: dict[str, _Notice] = {}  # by frame id, for each pending frame of a standalone node
+        self._revoked_at: dict[RevokedAccess, float] = {}
+        self._overload = OverloadDetector()
+        self._overload_logged_at = -math.inf
+
+    @property
+    def is_overloaded(self) -> bool:
+        return self._overload.is_overloaded(time.monotonic())
 
     async def start(self) -> None:
         """Start the service. Without authentication, senders cannot be told apart and share one subscription."""
+        await self._writer.start()
         if self._enforced:
             self._workers.spawn(self._release_idle_users(), "idle user release")
         else:
             await self._subscribe("*")
+
+    async def run_group_commit(self) -> None:
+        """Write a standalone node's frames until cancelled. In a cluster, Raft already shares the syncs."""
+        await self._group_commit.run()
+
+    def revoke(self, user: str, room: str | None) -> None:
+        """Reject the frames of `user` that have been received but not written, for `room` or for all rooms."""
+        self._revoked_at[user, room] = time.monotonic()
 
     async def prepare(self, user: str) -> None:
         """Make sure that the messages of `user`, who is logging in, will be received.
@@ -97,6 +136,8 @@ class IngestService:
     async def close(self) -> None:
         """Abandon the pending frames; their senders retry."""
         self._closed = True
+        for notice in self._notices.values():
+            notice.timer.cancel()
         await self._workers.close()
 
     async def _subscribe(self, user: str) -> None:
@@ -126,11 +167,15 @@ class IngestService:
         if self._enforced:
             self._members.traffic.exempt(user, len(message.data))
         frame = PendingFrame(user, room, message.data, message.reply, time.monotonic())
-        if rejection := self._enqueue(frame):
-            await self._reply(message.reply, self._reject(rejection))
-            await self._ban_if_flooding(user, message)
-        else:
+        rejection = self._enqueue(frame)
+        if rejection is None:
             self._dispatch()
+            return
+        if not rejection.pending:
+            await self._reply(frame.reply, self._reject(rejection))
+        elif frame.reply != self._notices[frame.id].reply:  # otherwise the first copy's replies answer this copy too
+            await self._reply(frame.reply, rejection.encode())
+        await self._ban_if_flooding(user, message)
 
     async def _on_control(self, message: Msg) -> None:
         user = message.subject.split(".")[1]
@@ -176,7 +221,22 @@ class IngestService:
             return admission.over_quota(error)
         if self._enforced and (rejection := self._limits.acquire(frame.user, len(frame.data), frame.received_at)):
             return rejection
-        return self._queue.put(frame)
+        if frame.id in self._notices:
+            return admission.STILL_PENDING
+        if rejection := self._queue.put(frame):
+            return rejection
+        if self._is_standalone:
+            self._schedule_notice(frame)
+        return None
+
+    def _schedule_notice(self, frame: PendingFrame) -> None:
+        timer = asyncio.get_running_loop().call_later(NOTICE_INTERVAL, self._send_notice, frame)
+        self._notices[frame.id] = _Notice(frame.reply, timer)
+
+    def _send_notice(self, frame: PendingFrame) -> None:
+        self._record_slow_frame()
+        self._workers.spawn(self._reply(frame.reply, admission.STILL_PENDING.encode()), "pending notice")
+        self._schedule_notice(frame)
 
     def _dispatch(self) -> None:
         while not self._closed and (frame := self._queue.take()):
@@ -184,18 +244,19 @@ class IngestService:
 
     async def _process(self, frame: PendingFrame) -> None:
         try:
-            rejection = await self._authorize(frame)
-            response = self._reject(rejection) if rejection else await self._store(frame)
-            await self._reply(frame.reply, response)
+            outcome = await self._authorize(frame) or await self._store(frame)
+            await self._reply(frame.reply, self._build_reply(outcome))
         finally:
+            if notice := self._notices.pop(frame.id, None):
+                notice.timer.cancel()
             self._queue.finish(frame)
             self._dispatch()
 
     async def _authorize(self, frame: PendingFrame) -> Rejection | None:
-        """Check the write permission at the last moment, so that a removal also applies to queued frames."""
-        remaining = frame.received_at + QUEUE_TIMEOUT - time.monotonic()
+        """Check the write permission when the frame leaves the queue, so that a removal applies to queued frames."""
+        remaining = frame.received_at + self._queue_timeout - time.monotonic()
         if remaining <= 0:
-            return unavailable(f"the frame was queued for more than {QUEUE_TIMEOUT:g} s: try again")
+            return unavailable(f"the frame was queued for more than {self._queue_timeout:g} s: try again")
         if not self._enforced:
             return None
         try:
@@ -208,40 +269,47 @@ class IngestService:
             return unavailable(error.message)
         return None if allowed else admission.NOT_A_WRITER
 
-    async def _store(self, frame: PendingFrame) -> bytes:
-        """Publish the frame to JetStream and return the reply for its sender."""
-        subject = subjects.room_messages(frame.room, frame.user)
-        headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
-        last_sequence = self._context.loss_detector.last_sequence
+    def _check_not_revoked(self, frame: PendingFrame) -> Rejection | None:
+        for room in (frame.room, None):
+            if frame.received_at <= self._revoked_at.get((frame.user, room), -math.inf):
+                return _ACCESS_CHANGED
+        return None
+
+    async def _store(self, frame: PendingFrame) -> Outcome:
         try:
             with self._context.reserve.hold(len(frame.data)):
-                reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
+                if self._is_standalone:
+                    return await self._group_commit.write(frame)
+                return self._check_not_revoked(frame) or await self._writer.write(frame)
         except StorageUnavailableError as error:
-            return self._reject(admission.over_quota(error))
-        except (nats.errors.Error, OSError) as error:
-            return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))
-        return self._handle_ack(frame, reply.data, last_sequence)
+            return admission.over_quota(error)
 
-    def _handle_ack(self, frame: PendingFrame, raw_ack: bytes, last_sequence: int) -> bytes:
-        """Record JetStream's acknowledgement and return the sender's reply, in which `seq` is the frame number.
+    def _build_reply(self, outcome: Outcome) -> bytes:
+        """Return a JetStream PubAck, in which `seq` is the frame number."""
+        match outcome:
+            case Stored(number, is_duplicate):
+                ack = {"stream": subjects.STREAM, "seq": number}
+                return dump_json({**ack, "duplicate": True} if is_duplicate else ack)
+            case Refused(reply):
+                self._context.hooks.on_frame_rejected(StorageUnavailableError.code)
+                return reply
+            case Rejection():
+                return self._reject(outcome)
 
-        `last_sequence` was in use before the frame was published. A new frame at or below it reveals data loss.
-        """
-        ack = json.loads(raw_ack)
-        if "error" in ack:
-            self._context.hooks.on_frame_rejected(StorageUnavailableError.code)
-            return raw_ack
-        number = self._context.loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
-        if number is None:
-            return self._reject(unavailable("the message store is recovering from data loss: try again"))
-        if not ack.get("duplicate"):
-            self._count_stored(frame)
-        return raw_ack if number == ack["seq"] else dump_json({**ack, "seq": number})
-
-    def _count_stored(self, frame: PendingFrame) -> None:
-        self._context.hooks.on_frame_stored(len(frame.data))
+    def _count_stored(self, frame: FrameSummary) -> None:
+        seconds = time.monotonic() - frame.received_at
+        self._context.hooks.on_frame_stored(frame.size, seconds)
         if self._quota is not None:
-            self._quota.count(frame.user, frame.room, len(frame.data))
+            self._quota.count(frame.user, frame.room, frame.size)
+        if seconds > SLOW_SECONDS:
+            self._record_slow_frame()
+
+    def _record_slow_frame(self) -> None:
+        now = time.monotonic()
+        self._overload.record_slow_frame(now)
+        if self.is_overloaded and now - self._overload_logged_at > _OVERLOAD_LOG_INTERVAL:
+            self._overload_logged_at = now
+            self._context.log.warning("node is overloaded", reason=OVERLOADED)
 
     def _reject(self, rejection: Rejection) -> bytes:
         self._context.hooks.on_frame_rejected(rejection.type)

@@ -155,6 +155,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     ingest = IngestService(context, ingest_connections, connection, conns.core, members, consumers, quota)
     scope.on_close(ingest.close)
     scope.tasks.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
+    if options.is_standalone:
+        scope.tasks.spawn(ingest.run_group_commit(), "group commit")
     await ingest.start()
 
     if context.peers is not None:
@@ -201,7 +203,10 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsA
 async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: SystemConnections) -> None:
     options = context.options
     await rooms_stream.ensure(
-        conns, options.max_payload, keep_max_bytes=options.records or options.external is not None
+        conns,
+        options.max_payload,
+        keep_max_bytes=options.records or options.external is not None,
+        allow_batches=options.is_standalone,
     )
     await context.loss_detector.check_at_start(conns)
     scope.tasks.spawn(context.loss_detector.follow(conns), "high-water mark")

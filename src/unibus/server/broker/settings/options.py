@@ -89,6 +89,11 @@ class BrokerOptions:
         return self.mode is BusAuth.ENFORCE and self.external is None
 
     @property
+    def is_standalone(self) -> bool:
+        """Whether this is a single node with its own nats-server, so that only this daemon uses the message stream."""
+        return self.cluster is None and self.external is None
+
+    @property
     def cluster_node(self) -> str | None:
         """This node's name in its cluster; None for a single node."""
         return self.node if self.cluster is not None else None

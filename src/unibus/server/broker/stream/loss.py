@@ -8,8 +8,9 @@ valid.
 
 import asyncio
 import contextlib
+import dataclasses
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, ValidationError
@@ -100,6 +101,8 @@ class LossDetector:
         self._numbering = CONTINUOUS
         self._uncounted_until = 0.0
         self._outdated = asyncio.Event()
+        self._last_acknowledged = 0
+        self._is_writing_batch = False
         self._truncated_at: int | None = None
         """The last surviving sequence, if the running nats-server has lost the end of the stream."""
         self.replica_suspect = False
@@ -110,19 +113,39 @@ class LossDetector:
         """A sequence that is known to have been used."""
         return self._checkpoint.last
 
-    def acknowledge(self, sequence: int, must_exceed: int) -> int | None:
-        """Record that JetStream has stored a frame.
+    def acknowledge(self, first: int, last: int, must_exceed: int) -> int | None:
+        """Record that JetStream has stored a frame or a batch of frames.
 
         Args:
-            sequence: From JetStream's acknowledgement.
-            must_exceed: `last_sequence` from before the frame was published, or 0 for a duplicate.
+            first: The first frame's sequence.
+            last: The last frame's sequence.
+            must_exceed: `last_sequence` from before the frames were published, or 0 for a duplicate.
 
         Returns:
-            The frame's number, or None if sequences are being reused and the sender has to retry.
+            The first frame's number, or None if sequences are being reused and the sender has to retry.
         """
         self._outdated.set()
-        self._check_truncation(sequence - 1, must_exceed)
-        return self._numbering.number(sequence) if self._truncated_at is None else None
+        self._last_acknowledged = max(self._last_acknowledged, last)
+        self._check_truncation(first - 1, must_exceed)
+        return self._numbering.number(first) if self._truncated_at is None else None
+
+    @contextlib.contextmanager
+    def writing_batch(self) -> Iterator[None]:
+        """Wrap the write of a batch, whose frames nats-server counts before it has synced them.
+
+        If the checkpoint included those frames, a power cut would be reported as a loss of acknowledged messages.
+        """
+        self._is_writing_batch = True
+        try:
+            yield
+        finally:
+            self._is_writing_batch = False
+
+    def _exclude_unsynced(self, state: StreamState) -> StreamState:
+        if not self._is_writing_batch:
+            return state
+        unsynced = max(0, state.last - max(self._last_acknowledged, self._checkpoint.last))
+        return dataclasses.replace(state, last=state.last - unsynced, messages=state.messages - unsynced)
 
     def _check_truncation(self, last: int, expected: int) -> None:
         if last < expected and not self._clustered and self._truncated_at is None:
@@ -192,6 +215,7 @@ class LossDetector:
                 self._numbering = state.numbering.with_discontinuity(last_intact, time.time(), before.last)
                 await rooms_stream.set_numbering(conns, self._numbering)
             self._truncated_at = None
+            self._last_acknowledged = 0
             await self._save(checkpoint)
         if self.loss is not None:
             self._log.error("messages are lost", reason=self.loss)
@@ -212,7 +236,7 @@ class LossDetector:
             before = (
                 StreamCheckpoint(lost=lost) if self._clustered else self._checkpoint.model_copy(update={"lost": lost})
             )
-            await self._save(next_checkpoint(before, state))
+            await self._save(next_checkpoint(before, self._exclude_unsynced(state)))
 
     @contextlib.asynccontextmanager
     async def purging(self) -> AsyncIterator[None]:

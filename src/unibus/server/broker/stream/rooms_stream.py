@@ -23,12 +23,12 @@ _MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000 consumers, which one member's deliveries could use up."""
 
 
-def build_config(max_payload: int, replicas: int = 1) -> dict[str, object]:
+def build_config(max_payload: int, replicas: int = 1, *, allow_batches: bool = False) -> dict[str, object]:
     """Return the stream's configuration. `max_payload` is the largest frame, in bytes.
 
     Members read only through the daemon's consumers, so direct reads are off. So is every feature that lets a header
     affect other messages (roll-up, TTL, schedules, counters). Deduplication lets a client retry after a lost
-    acknowledgement.
+    acknowledgement. Only a standalone node may `allow_batches`, because a node of 0.4 turns that setting off again.
     """
     return {
         "name": STREAM,
@@ -49,7 +49,7 @@ def build_config(max_payload: int, replicas: int = 1) -> dict[str, object]:
         "allow_rollup_hdrs": False,
         "allow_msg_ttl": False,
         "allow_msg_counter": False,
-        "allow_atomic": False,
+        "allow_atomic": allow_batches,
         "allow_msg_schedules": False,
         "deny_delete": False,
         "deny_purge": False,
@@ -78,7 +78,9 @@ def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> boo
     return any(config.get(name, False) != value for name, value in settings.items())
 
 
-async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool) -> None:
+async def ensure(
+    conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool, allow_batches: bool = False
+) -> None:
     """Create the stream, or update its settings. An unfinished import is left as it is.
 
     Args:
@@ -86,14 +88,15 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
         max_payload: The largest frame, in bytes.
         replicas: The replica count of a new stream. An existing stream keeps its count, which operators can raise.
         keep_max_bytes: Preserve `max_bytes`, which `limits` or an external nats-server's operator manages.
+        allow_batches: Accept the atomic batches of group commit.
     """
     config = await conns.js.stream_config(STREAM)
     if config is None:
-        await conns.js.add_stream(build_config(max_payload, replicas))
+        await conns.js.add_stream(build_config(max_payload, replicas, allow_batches=allow_batches))
         return
     if is_unfinished_import(config.get("subjects")):
         return
-    settings = build_config(max_payload)
+    settings = build_config(max_payload, allow_batches=allow_batches)
     if keep_max_bytes:
         settings["max_bytes"] = config.get("max_bytes", -1)
     if differs({"metadata": {}, **config}, merged_config := merge_settings(config, settings)):

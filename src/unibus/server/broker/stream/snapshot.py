@@ -85,7 +85,8 @@ async def load(
         BrokerUnavailableError: The import was interrupted.
     """
     is_archive = await asyncio.to_thread(_check, path, state, conns.core.server_info["version"])
-    config = rooms_stream.build_config(options.max_payload, options.cluster.replicas if options.cluster else 1)
+    replicas = options.cluster.replicas if options.cluster else 1
+    config = rooms_stream.build_config(options.max_payload, replicas, allow_batches=options.is_standalone)
     request = {
         "config": rooms_stream.with_numbering({**config, "subjects": [subject]}, state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},

@@ -59,4 +59,4 @@ def test_disk_space_check(tmp_path: Path) -> None:
 
 def test_no_frame_is_acknowledged_once_a_sequence_is_reused(tmp_path: Path) -> None:
     detector = LossDetector(tmp_path, LogRecorder().logger)
-    assert [detector.acknowledge(sequence, must_exceed=4) for sequence in (5, 4, 5)] == [5, None, None]
+    assert [detector.acknowledge(sequence, sequence, must_exceed=4) for sequence in (5, 4, 5)] == [5, None, None]

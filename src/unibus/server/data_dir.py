@@ -25,6 +25,7 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.disk import disk_usage
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
+from unibus.server.broker.stream.sender_purge import PURGE_FILE
 from unibus.server.services.erasure import ERASURES_FILE
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
@@ -228,7 +229,7 @@ class DataDir:
 
     def finish_restore(self) -> None:
         """Move the restored files into place. Safe to repeat after an interruption."""
-        for name in (CHECKPOINT_FILE, ERASURES_FILE, DAMAGE_FILE):  # they describe the previous data
+        for name in (CHECKPOINT_FILE, PURGE_FILE, ERASURES_FILE, DAMAGE_FILE):  # they describe the previous data
             (self.path / name).unlink(missing_ok=True)
         if (self.path / RESTORED_DIR / STORE_FILE).exists():
             # SQLite would replay a killed daemon's journal files into the restored database.

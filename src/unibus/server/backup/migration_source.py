@@ -38,6 +38,7 @@ from unibus.server.backup.verify import verify
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.sender_purge import PURGE_FILE
 from unibus.server.data_dir import (
     CONVERSION_MARKER_FILE,
     MESSAGES_DIR,
@@ -204,7 +205,11 @@ def check_has_bus(data_dir: Path) -> None:
 
 
 def check_embedded_messages(data_dir: Path) -> None:
-    """Raise StartupError unless the bus's messages are known to be in the directory."""
+    """Raise StartupError unless the bus's messages are known to be in the directory, and can be copied."""
+    if (data_dir / PURGE_FILE).exists():
+        raise StartupError(
+            f"the node in {data_dir} stopped while it deleted expired messages: start it, stop it, and try again"
+        )
     if (data_dir / KEY_FILE_NAME).exists() or not (data_dir / MESSAGES_DIR).exists():
         raise StartupError(
             f"the messages of {data_dir} may be in an external nats-server: keep using it with --nats-url, or make a "

@@ -38,7 +38,10 @@ class StreamAdmin:
 
     async def snapshot(self, path: Path) -> StreamState:
         """Export the stream to the new file `path` and return its state."""
-        return await snapshot.save(self._supervisor.running().conns, path)
+        session = self._supervisor.running()
+        purger = session.retention.sender_purger
+        async with purger.paused() if purger else contextlib.nullcontext():
+            return await snapshot.save(session.conns, path)
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica now and return those that are not confirmed intact."""

@@ -7,6 +7,7 @@ daemon's consumer is deleted only if its reader has lost access to the room.
 import asyncio
 import contextlib
 from collections.abc import Collection, Iterable, Sequence
+from datetime import datetime
 
 from pydantic import BaseModel, ValidationError
 
@@ -20,6 +21,9 @@ from unibus.server.services.interfaces import RevokedAccess
 
 LIST_TIMEOUT = 10.0
 """Seconds to wait for a listing. Must exceed the four seconds that nats-server waits for unresponsive nodes."""
+STALLED_SECONDS = 10.0
+STALLED_FRAMES = 10_000
+"""A consumer is stalled if it is this far behind the stream's end, and has delivered nothing for `STALLED_SECONDS`."""
 _MAX_CONCURRENT_DELETES = 64
 _PAGE_OVERLAP = 64
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
@@ -33,12 +37,20 @@ class ConsumerSettings(BaseModel):
     filter_subject: str = ""
 
 
+class ConsumerProgress(BaseModel):
+    """The last sequence that a consumer has delivered or skipped, and when it last delivered a frame."""
+
+    stream_seq: int = 0
+    last_active: datetime | None = None
+
+
 class ListedConsumer(BaseModel):
     """An entry of a CONSUMER.LIST response."""
 
     name: str
     config: ConsumerSettings = ConsumerSettings()
     cluster: dict[str, object] = {}
+    delivered: ConsumerProgress = ConsumerProgress()
 
 
 class _ListPage(BaseModel):
@@ -129,6 +141,12 @@ async def list_revoked(conns: SystemConnections, revocations: Collection[Revoked
         return []
     consumers, _ = await list_consumers(conns)
     return select_revoked(consumers, revocations)
+
+
+def is_stalled(progress: ConsumerProgress, last_sequence: int, now: float) -> bool:
+    """Return whether a consumer's reader has stopped reading. `now` is in Unix seconds."""
+    is_idle = progress.last_active is not None and now - progress.last_active.timestamp() > STALLED_SECONDS
+    return is_idle and last_sequence - progress.stream_seq > STALLED_FRAMES
 
 
 def select_orphans(consumers: Iterable[ListedConsumer], live_server_ids: Collection[str]) -> list[str]:

@@ -28,7 +28,13 @@ from unibus.model import subjects
 from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering
 from unibus.server.broker.consumers import registry, seek
-from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
+from unibus.server.broker.consumers.listing import (
+    ConsumerProgress,
+    consumer_host,
+    is_stalled,
+    list_consumer_names,
+    list_consumers,
+)
 from unibus.server.broker.process.status import fetch_leader
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
@@ -99,6 +105,7 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._deletions: dict[str, _PendingDeletion] = {}
+        self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
         """The deliveries that are being opened, and whether `revoke` was called for each meanwhile."""
         self._retry_task: asyncio.Task[None] | None = None
@@ -133,6 +140,37 @@ class ConsumerManager:
         closing = (deletion.delivery for deletion in self._deletions.values() if not deletion.revoked)
         deliveries += [delivery for delivery in closing if delivery.user == user and room in {None, delivery.room}]
         await asyncio.gather(*(self._delete(delivery, revoked=True) for delivery in deliveries))
+
+    async def hide_frames(self, room: str, end: int) -> None:
+        """Prepare a purge: deliver no more frames of `room` up to the sequence `end`.
+
+        This closes the room's deliveries that have not passed `end`. It also closes the stalled deliveries of all
+        rooms, because nats-server counts their backlog again after each purge. Their readers open new deliveries.
+
+        Raises:
+            BrokerUnavailableError: A reader may still receive those frames.
+        """
+        self._hidden_until[room] = max(end, self._hidden_until.get(room, 0))
+        for delivery in await self._find_lagging(room, end):
+            if delivery in self._registry:
+                self._registry.remove(delivery.token)
+                await self._delete(delivery, revoked=False)
+        for deletion in list(self._deletions.values()):
+            if deletion.delivery.room == room and deletion.delivery.token in self._deletions:
+                await self._delete_and_confirm(deletion)
+
+    async def _find_lagging(self, room: str, end: int) -> list[registry.Delivery]:
+        deliveries = list(self._registry)
+        consumers, _ = await list_consumers(self._conns)
+        last_sequence = (await rooms_stream.fetch_state(self._conns)).last
+        progress_by_token = {consumer.name: consumer.delivered for consumer in consumers}
+
+        def is_lagging(delivery: registry.Delivery) -> bool:
+            progress = progress_by_token.get(delivery.token, ConsumerProgress())  # unlisted while it is being opened
+            is_before_end = delivery.room == room and progress.stream_seq < end
+            return is_before_end or is_stalled(progress, last_sequence, time.time())
+
+        return [delivery for delivery in deliveries if is_lagging(delivery)]
 
     def has_pending_revocation(self, user: str) -> bool:
         """Return whether a revoked delivery of `user` may still be active."""
@@ -213,7 +251,8 @@ class ConsumerManager:
 
         # 2. Create the consumer.
         self._check_open(delivery)  # a consumer starts delivering at once
-        info = await self._create_consumer(delivery, numbering.sequence(after))
+        after_sequence = max(numbering.sequence(after), self._hidden_until.get(delivery.room, 0))
+        info = await self._create_consumer(delivery, after_sequence)
 
         # 3. Check the consumer's replica. Damage on disk cannot affect a reader who wants only new messages.
         if after < numbering.end(state.last):

@@ -1,5 +1,6 @@
 """Delivery requests, their consumer configuration, and the registry of open deliveries. No I/O."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -142,6 +143,9 @@ class ConsumerRegistry:
 
     def __len__(self) -> int:
         return len(self._by_token)
+
+    def __iter__(self) -> Iterator[Delivery]:
+        return iter(self._by_token.values())
 
     def __contains__(self, delivery: Delivery) -> bool:
         return self._by_token.get(delivery.token) is delivery

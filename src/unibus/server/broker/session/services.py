@@ -31,10 +31,12 @@ from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.limits import StreamLimits
 from unibus.server.broker.stream.retention import RetentionEnforcer
+from unibus.server.broker.stream.sender_purge import SenderPurger
 from unibus.server.broker.system_connections import SystemConnections
 
 DRAIN_TIMEOUT = 2.0
 _FINAL_CHECKPOINT_TIMEOUT = 1.0
+_FINAL_PURGE_TIMEOUT = 15.0  # systemd allows 30 s for the whole shutdown
 
 
 @dataclass
@@ -95,12 +97,26 @@ class NatsSession:
         """Prepare a planned shutdown: record the stream's position, and let members move to another node."""
         if self.scope.failed.done():
             return
+        await self._finish_purge()
         if not self.monitor.unavailable_reason:
             with contextlib.suppress(BrokerUnavailableError, TimeoutError):
                 async with asyncio.timeout(_FINAL_CHECKPOINT_TIMEOUT):
                     await self.context.loss_detector.update(self.conns)
         if len(self.members.registry) and await self.context.backend.drain():
             await self.members.wait_disconnected(DRAIN_TIMEOUT)
+
+    async def _finish_purge(self) -> None:
+        """Leave no purge unfinished, because the next daemon may be a release that would not hide its frames."""
+        purger = self.retention.sender_purger
+        if purger is None or purger.unfinished is None:
+            return
+        await self.ingest.close()  # new frames would compete for the disk
+        try:
+            async with asyncio.timeout(_FINAL_PURGE_TIMEOUT):
+                await purger.finish()
+        except (BrokerUnavailableError, TimeoutError):
+            advice = "run this release again before going back to an older one"
+            self.context.log.warning("stopped during a retention purge", advice=advice)
 
     async def renew_certificate(self) -> None:
         """Make nats-server reload its certificates, and wait until it has.
@@ -143,6 +159,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     )
     scope.on_close(consumers.close)
     await consumers.start()
+    retention = await _start_retention(context, conns, consumers)
 
     members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_nats)
     await members.watch(context.keys.ingest.public)
@@ -172,7 +189,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         consumers=consumers,
         ingest=ingest,
         ingest_connections=ingest_connections,
-        retention=RetentionEnforcer(conns, context.loss_detector.purging),
+        retention=retention,
         scrubber=scrubber,
         limits=limits,
         quota=quota,
@@ -210,6 +227,17 @@ async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: S
     )
     await context.loss_detector.check_at_start(conns)
     scope.tasks.spawn(context.loss_detector.follow(conns), "high-water mark")
+
+
+async def _start_retention(
+    context: SessionContext, conns: SystemConnections, consumers: ConsumerManager
+) -> RetentionEnforcer:
+    purging = context.loss_detector.purging
+    if not context.options.is_standalone:
+        return RetentionEnforcer(conns, purging)
+    sender_purger = SenderPurger(conns, context.options.data_dir, purging, consumers.hide_frames)
+    await sender_purger.start()
+    return RetentionEnforcer(conns, purging, sender_purger)
 
 
 def _start_limits(context: SessionContext, scope: SessionScope, monitor: NatsMonitor) -> StreamLimits | None:

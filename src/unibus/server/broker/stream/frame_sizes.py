@@ -9,6 +9,7 @@ import base64
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from datetime import datetime
 from typing import NamedTuple
 
 from nats.aio.msg import Msg
@@ -34,6 +35,15 @@ class FrameSize(NamedTuple):
 
     sequence: int
     size: int
+
+
+class StoredFrame(NamedTuple):
+    """A frame without its content. `size` is in bytes, and `stored_at` in Unix seconds."""
+
+    sequence: int
+    size: int
+    subject: str
+    stored_at: float
 
 
 async def scan_frames_after(
@@ -82,7 +92,7 @@ async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames:
     return low, total
 
 
-async def find_first_after(conns: SystemConnections, room: str, after: int) -> FrameSize | None:
+async def find_first_after(conns: SystemConnections, room: str, after: int) -> StoredFrame | None:
     """Return the first frame of `room` after the sequence `after`. Its size does not include headers."""
     # `get_message` would parse the headers, which a sender may have malformed.
     query = {"seq": after + 1, "next_by_subj": room_messages(room)}
@@ -91,7 +101,8 @@ async def find_first_after(conns: SystemConnections, room: str, after: int) -> F
         return None
     message = response["message"]
     size = len(base64.b64decode(message.get("data", "")))
-    return FrameSize(message["seq"], max(FRAME_OVERHEAD, size))
+    stored_at = datetime.fromisoformat(message["time"]).timestamp()
+    return StoredFrame(message["seq"], max(FRAME_OVERHEAD, size), message["subject"], stored_at)
 
 
 async def find_last_before(conns: SystemConnections, room: str, timestamp: float) -> int:

@@ -4,6 +4,7 @@ Purges are filtered by subject, so they never affect another room. A frame is pu
 that a scan has seen fill the limit. A lagging replica can therefore delay a purge, but never extend it.
 
 nats-server stores nothing during a purge, and needs seconds for a million frames. A purge is therefore made in steps.
+In a large store, an age limit is applied less often, and a standalone node purges one sender at a time.
 """
 
 import asyncio
@@ -31,6 +32,7 @@ from unibus.server.broker.stream.frame_sizes import (
     scan_frames_after,
     search_start,
 )
+from unibus.server.broker.stream.sender_purge import PURGE_TIMEOUT, SenderPurger
 from unibus.server.broker.system_connections import SystemConnections
 
 SEGMENT_FRAMES = 1_000
@@ -43,9 +45,14 @@ PURGE_STEP_BYTES = 128 << 20
 
 Much smaller steps would not be faster, because nats-server visits all of the room's blocks for each step.
 """
+SENDER_STEP_FRAMES = 50_000
+SENDER_STEP_BYTES = 32 << 20
+"""Like `PURGE_STEP_BYTES`, for a purge by sender. The step's blocks stay in nats-server's memory between senders."""
+LARGE_STORE_BYTES = 64 << 20
+MAX_OVERDUE_SECONDS = 540
+"""How long a large store waits for more frames to expire. With a sweep each minute, purges are ten minutes apart."""
 _SCAN_SECONDS = 1.0
 _PURGE_SECONDS = 1.0
-_PURGE_STEP_TIMEOUT = 60.0
 
 
 class Segment(NamedTuple):
@@ -116,13 +123,31 @@ class RoomUsage:
         return RoomUsage(kept.segments + later, self.last), end
 
 
-class RetentionEnforcer:
-    """Applies retention and caches room sizes for one session. Each purge runs inside `purging`."""
+def is_purge_due(oldest_age: float, max_age: int, *, is_large_store: bool) -> bool:
+    """Return whether to apply a room's age limit, given the age of its first frame. Both are in seconds."""
+    if oldest_age < 0:
+        return True  # the clock was set back, so later frames can be older than the first
+    delay = min(MAX_OVERDUE_SECONDS, max_age / 10) if is_large_store else 0
+    return oldest_age >= max_age + delay
 
-    def __init__(self, conns: SystemConnections, purging: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+
+class RetentionEnforcer:
+    """Applies retention and caches room sizes for one session. Each purge runs inside `purging`.
+
+    Only a standalone node has a `sender_purger`.
+    """
+
+    def __init__(
+        self,
+        conns: SystemConnections,
+        purging: Callable[[], AbstractAsyncContextManager[None]],
+        sender_purger: SenderPurger | None = None,
+    ) -> None:
+        self.sender_purger = sender_purger
         self._conns = conns
         self._purging = purging
         self._usage: dict[str, RoomUsage] = {}
+        self._oldest: dict[str, float] = {}  # when each room's first frame was stored, at the earliest
         self._erased: dict[str, set[int]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
@@ -139,7 +164,9 @@ class RetentionEnforcer:
             other rooms get their turn.
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
-            expired = 0 if max_age is None else await find_last_before(self._conns, room, now - max_age)
+            if self.sender_purger is not None:
+                await self.sender_purger.finish()
+            expired = 0 if max_age is None else await self._find_expired(room, max_age, now)
             if not await self._purge(room, expired):
                 return True
             if max_bytes is None:
@@ -150,6 +177,22 @@ class RetentionEnforcer:
                 return await self._limit_size(room, max_bytes, expired)
             except (nats.errors.Error, TimeoutError, OSError) as error:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
+
+    async def _find_expired(self, room: str, max_age: int, now: float) -> int:
+        """Return the last sequence to purge for its age, or 0 if no purge is due."""
+        is_due = partial(is_purge_due, max_age=max_age, is_large_store=await self._is_large_store())
+        # To find a frame, nats-server reads a whole block. So ask only if the last answer does not rule out a purge.
+        if room in self._oldest and not is_due(now - self._oldest[room]):
+            return 0
+        first = await find_first_after(self._conns, room, 0)
+        if first is None:
+            self._oldest.pop(room, None)
+            return 0
+        self._oldest[room] = first.stored_at
+        return await find_last_before(self._conns, room, now - max_age) if is_due(now - first.stored_at) else 0
+
+    async def _is_large_store(self) -> bool:
+        return (await rooms_stream.fetch_state(self._conns)).bytes >= LARGE_STORE_BYTES
 
     async def _limit_size(self, room: str, max_bytes: int, expired: int) -> bool:
         usage = (await self._recount_erased(room)).after(expired)
@@ -189,30 +232,34 @@ class RetentionEnforcer:
     async def purge_room(self, room: str) -> int:
         """Delete all frames of a room and return their number."""
         end = (await rooms_stream.fetch_state(self._conns)).last
-        return sum([await self._purge_step(room, step_end) async for step_end in self._plan_steps(room, end)])
+        steps = self._plan_steps(room, end, PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
+        return sum([await self._purge_atomically(room, step_end) async for step_end in steps])
 
     async def _purge(self, room: str, end: int) -> bool:
         """Purge up to the sequence `end`, and return whether there was enough time to finish."""
+        if not end:
+            return True
         deadline = time.monotonic() + _PURGE_SECONDS
-        async for step_end in self._plan_steps(room, end):
-            await self._purge_step(room, step_end)
+        purger = self.sender_purger if await self._is_large_store() else None
+        step_size = (SENDER_STEP_FRAMES, SENDER_STEP_BYTES) if purger else (PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
+        async for step_end in self._plan_steps(room, end, *step_size):
+            if purger is None or not await purger.purge(room, step_end):
+                await self._purge_atomically(room, step_end)
             if step_end < end and time.monotonic() >= deadline:
                 return False
         return True
 
-    async def _plan_steps(self, room: str, end: int) -> AsyncIterator[int]:
+    async def _plan_steps(self, room: str, end: int, max_frames: int, max_bytes: int) -> AsyncIterator[int]:
         """Yield the last sequence of each step. A step's size in bytes is estimated from its first frame."""
         step_end = 0
         while step_end < end:
             first = await find_first_after(self._conns, room, step_end)
-            if first is None:
-                step_end = end
-            else:
-                frames = min(PURGE_STEP_FRAMES, PURGE_STEP_BYTES // first.size)
-                step_end = min(end, first.sequence + frames)
+            if first is None or first.sequence > end:
+                return  # even a purge that deletes nothing reads all of the room's blocks
+            step_end = min(end, first.sequence + min(max_frames, max_bytes // first.size))
             yield step_end
 
-    async def _purge_step(self, room: str, end: int) -> int:
-        js = self._conns.js.with_timeout(_PURGE_STEP_TIMEOUT)
+    async def _purge_atomically(self, room: str, end: int) -> int:
+        js = self._conns.js.with_timeout(PURGE_TIMEOUT)
         async with self._purging():
             return await js.purge(STREAM, room_messages(room), before=end + 1)

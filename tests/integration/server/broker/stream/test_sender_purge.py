@@ -1,0 +1,108 @@
+"""In a large store, retention reads only what it deletes, and closes the deliveries that are in its way."""
+
+import asyncio
+import os
+import re
+import secrets
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarness, MemberConnection, SettableClock
+from tests.support.processes import nats_server_pids
+from unibus.model import subjects
+from unibus.server.broker.consumers import listing
+from unibus.server.broker.stream import retention
+from unibus.server.broker.stream.retention import MAX_OVERDUE_SECONDS
+from unibus.server.broker.stream.sender_purge import PURGE_FILE
+
+pytestmark = pytest.mark.extended
+
+DAY = 86_400
+CACHE_SECONDS = 12  # until nats-server has dropped the blocks that it wrote
+BLOCK_BYTES = 8 << 20
+
+
+def count_bytes_read(data_dir: Path) -> int:
+    (pid,) = nats_server_pids(data_dir)
+    return int(re.findall(r"rchar: (\d+)", Path(f"/proc/{pid}/io").read_text())[0])
+
+
+async def fill_block(senders: list[MemberConnection]) -> None:
+    for sender in senders:
+        await sender.publish(OTHER_ROOM)
+        for _ in range(8 // len(senders)):
+            await sender.publish(ROOM, os.urandom(8) + bytes(1_000_000))
+
+
+async def test_pass_reads_in_proportion_to_what_expires(
+    harness: BrokerHarness, clock: SettableClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This also notices a nats-server whose purge of one subject no longer stops at that subject's next frame."""
+    monkeypatch.setattr(retention, "MAX_OVERDUE_SECONDS", 0)
+    members = [harness.member(ROOM, OTHER_ROOM) for _ in range(2)]
+    async with harness.connect(members[0]) as first, harness.connect(members[1]) as second:
+        await fill_block([first, second])
+        cutoff = time.time()
+        for _ in range(29):
+            await fill_block([first, second])
+    await asyncio.sleep(CACHE_SECONDS)
+
+    async def run_pass(room: str) -> tuple[int, int]:
+        """Return how many frames were deleted, and how many blocks were read."""
+        frames = (await harness.broker.messages.state()).messages
+        bytes_read = count_bytes_read(tmp_path)
+        await harness.broker.apply_retention(room, DAY, None)
+        deleted = frames - (await harness.broker.messages.state()).messages
+        return deleted, round((count_bytes_read(tmp_path) - bytes_read) / BLOCK_BYTES)
+
+    assert await run_pass(OTHER_ROOM) == (0, 1)
+    assert await run_pass(OTHER_ROOM) == (0, 0)
+    clock.now = cutoff + DAY
+    for room, expired in ((OTHER_ROOM, 2), (ROOM, 8)):
+        deleted, blocks = await run_pass(room)
+        assert deleted == expired
+        assert blocks <= 10
+
+
+@pytest.fixture
+def large_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "LARGE_STORE_BYTES", 0)
+
+
+@pytest.mark.usefixtures("large_store")
+@pytest.mark.parametrize("is_file_writable", [True, False])
+async def test_purge_waits_until_the_first_frame_is_overdue(
+    harness: BrokerHarness, clock: SettableClock, tmp_path: Path, is_file_writable: bool
+) -> None:
+    if not is_file_writable:
+        (tmp_path / PURGE_FILE).mkdir()
+    async with harness.connect(harness.member(ROOM)) as connection:
+        await connection.publish()
+    for overdue, expected in ((MAX_OVERDUE_SECONDS / 2, 1), (MAX_OVERDUE_SECONDS, 0)):
+        clock.now = time.time() + DAY + overdue
+        await harness.broker.apply_retention(ROOM, DAY, None)
+        assert (await harness.broker.messages.state()).messages == expected
+
+
+@pytest.mark.usefixtures("large_store")
+@pytest.mark.parametrize(("room", "stalled_frames"), [(ROOM, 1000), (OTHER_ROOM, 1)], ids=["lagging", "stalled"])
+async def test_purge_closes_only_the_delivery_that_is_behind(
+    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch, room: str, stalled_frames: int
+) -> None:
+    monkeypatch.setattr(listing, "STALLED_SECONDS", 0)
+    monkeypatch.setattr(listing, "STALLED_FRAMES", stalled_frames)
+    async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
+        for _ in range(10):
+            await connection.publish(room, os.urandom(1_000_000))
+        for _ in range(2):
+            await connection.publish(ROOM, os.urandom(1000))
+        token = secrets.token_urlsafe(16)
+        without_flow_control = await connection.client.subscribe(subjects.delivery(connection.member.user, token))
+        await connection.request_delivery({"room": room, "token": token, "after": 0})
+        await without_flow_control.next_msg(TIMEOUT)
+        live = await connection.read(after=None)
+
+        await harness.broker.apply_retention(ROOM, None, 1500)
+        assert await listing.list_consumer_names(harness.broker.supervisor.running().conns) == {live.token}

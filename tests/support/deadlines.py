@@ -7,6 +7,7 @@ confirmation of a revocation keep their real values, because the cluster's guara
 from unibus.server.broker import system_connections
 from unibus.server.broker.auth import callout, login_queue
 from unibus.server.broker.external import preflight
+from unibus.server.broker.ingest import service as ingest
 from unibus.server.broker.process import config
 from unibus.server.services.records import membership
 from unibus.server.store.kv import bucket, engine, writer
@@ -29,6 +30,8 @@ _CONSTANTS = (
     (login_queue, "MAX_WAIT"),
     # A request from the daemon to its nats-server.
     (system_connections, "SYSTEM_TIMEOUT"),
+    # The notice that a frame is still pending, which a plain NATS request would take for its reply.
+    (ingest, "NOTICE_INTERVAL"),
     # The deletion of frames before the response to its record.
     (membership, "MAX_DELETION_WAIT"),
 )

@@ -1,8 +1,11 @@
 """Find, kill and pause nats-server processes, using /proc."""
 
+import asyncio
 import os
 import signal
 import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 from tests.support.polling import eventually
@@ -35,6 +38,33 @@ def freeze(pid: int) -> None:
     """Send SIGSTOP to a child and wait until all its threads have stopped. Until then it may still respond."""
     os.kill(pid, signal.SIGSTOP)
     os.waitid(os.P_PID, pid, os.WSTOPPED)
+
+
+@contextmanager
+def frozen_nats_server(data_dir: Path) -> Iterator[None]:
+    """Stop the nats-server of a node in this process during the block."""
+    (pid,) = nats_server_pids(data_dir)
+    freeze(pid)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@asynccontextmanager
+async def trace_nats_server(data_dir: Path, output: Path, *options: str) -> AsyncIterator[None]:
+    """Attach strace to the nats-server of `data_dir`, to record or delay its system calls. This needs root."""
+    (pid,) = nats_server_pids(data_dir)
+    command = ["strace", "--follow-forks", f"--attach={pid}", f"--output={output}", *options]
+    strace = await asyncio.create_subprocess_exec(*command, stderr=asyncio.subprocess.PIPE)
+    assert strace.stderr is not None
+    try:
+        assert b"attached" in await strace.stderr.readline()
+        yield
+    finally:
+        with suppress(ProcessLookupError):
+            strace.kill()  # after SIGTERM, strace can hang on a killed process
+        await strace.communicate()
 
 
 async def wait_nats_server_exit(data_dir: Path) -> None:

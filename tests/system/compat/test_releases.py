@@ -5,6 +5,7 @@ import io
 import json
 from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 from urllib.error import HTTPError
 
@@ -12,14 +13,15 @@ import pytest
 
 from tests.frozen import scenario
 from tests.frozen.scenario import CURRENT
+from tests.support.bus import run_bus
 from tests.support.cli import COMMAND_TIMEOUT
 from tests.support.clients import tail
 from tests.support.cluster import Cluster, open_cluster
 from tests.support.hosted import serve_https
-from tests.support.load import assert_delivered_once_in_order
+from tests.support.load import ParallelSenders, assert_delivered_once_in_order, count_batches
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
-from tests.support.polling import wait_until
+from tests.support.polling import eventually, wait_until
 from tests.system.compat.helpers import Traffic, create_room
 from tests.system.compat.releases import OLDEST, PREVIOUS, against, version_of
 
@@ -228,3 +230,24 @@ async def upgrade_nodes(cluster: Cluster, traffic: Traffic) -> None:
         await node.start()
         await cluster.wait_for(lambda health: health["status"] == "ok" and health["in_sync"])
     await traffic.wait_progress()
+
+
+@against(PREVIOUS)
+async def test_node_goes_back_after_writing_batches(old: Path, tmp_path: Path) -> None:
+    async def start_old(data_dir: Path, **environment: str) -> asyncio.subprocess.Process:
+        command = [str(old / "unibus-membershipd"), f"--data-dir={data_dir}"]
+        return await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, env=environment)
+
+    senders = ParallelSenders()
+    async with run_bus(tmp_path / "data", users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
+        await senders.create_rooms(ada)
+        async with senders.run(ada):
+            await eventually(lambda: count_batches(bus.data_dir))
+            await bus.kill()
+            await bus.launch(launcher=start_old)
+            await senders.wait_progress()
+            await bus.stop()
+            batches = count_batches(bus.data_dir)
+            await bus.start()
+            await eventually(lambda: count_batches(bus.data_dir) > batches)
+        await senders.assert_stored(ada)

@@ -124,6 +124,8 @@ async def _check_dns(node: URL) -> Check:
 
 def _check_http(node: URL, health: Health | BriefHealth) -> Check:
     name = "a node" if isinstance(health, BriefHealth) else f"the node {health.node}, version {health.full_version}"
+    if isinstance(health, Health) and "overloaded" in health.reason_codes.values():
+        return Check("http", "warn", f"{node} is {name}; it cannot keep up: see unibus health --url {node}")
     if health.status != "ok":
         return Check("http", "warn", f"{node} is {name}; it is {health.status}: see unibus health --url {node}")
     return Check("http", "ok", f"{node} is {'a healthy node' if isinstance(health, BriefHealth) else name}")

@@ -1,16 +1,14 @@
 """Deliveries: authorization, start position, limits and flow control."""
 
 import asyncio
-import os
 import secrets
-import signal
 from pathlib import Path
 
 import pytest
 
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection
 from tests.support.polling import eventually
-from tests.support.processes import freeze, nats_server_pids
+from tests.support.processes import frozen_nats_server
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM
@@ -297,9 +295,7 @@ async def test_delivery_that_is_replaced_while_it_opens_blocks_logins_only_after
     consumers = harness.broker.supervisor.running().consumers
     user = harness.member(ROOM).user
     replies: asyncio.Queue[bytes] = asyncio.Queue()
-    (pid,) = nats_server_pids(tmp_path)
-    freeze(pid)
-    try:
+    with frozen_nats_server(tmp_path):
         for request in ({"token": TOKEN}, {"token": secrets.token_urlsafe(16), "replaces": TOKEN}):
             await consumers.request(user, dump_json({"room": ROOM, **request}), replies.put)
             await harness.policy.calls.get()
@@ -307,5 +303,3 @@ async def test_delivery_that_is_replaced_while_it_opens_blocks_logins_only_after
             await consumers.revoke(user, ROOM)
         await eventually(lambda: replies.qsize() == 2)
         assert consumers.has_pending_revocation(user) == is_removed
-    finally:
-        os.kill(pid, signal.SIGCONT)

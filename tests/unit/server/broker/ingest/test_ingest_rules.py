@@ -20,6 +20,7 @@ from unibus.server.broker.ingest.fair_queue import (
     FairQueue,
     PendingFrame,
 )
+from unibus.server.broker.ingest.overload import OverloadDetector
 
 MIB = 1 << 20
 
@@ -98,3 +99,11 @@ def test_all_users_together_are_bounded() -> None:
     assert not any(queue.put(frame(str(user), data)) for user in range(NODE_PENDING.bytes // MIB))
     assert queue.put(frame("last")) is not None
     assert len(list(iter(queue.take, None))) == NODE_IN_FLIGHT.bytes // MIB
+
+
+@pytest.mark.parametrize(("slow_seconds", "now", "expected"), [(10, 10, False), (20, 20, True), (20, 61, False)])
+def test_overload_needs_lasting_slowness_and_ends(slow_seconds: int, now: int, expected: bool) -> None:
+    detector = OverloadDetector()
+    for tenth in range(10 * slow_seconds):
+        detector.record_slow_frame(tenth / 10)
+    assert detector.is_overloaded(now) == expected

@@ -27,7 +27,8 @@ class RoomSession:
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
         self.result_readers: dict[asyncio.Task[None], Any] = {}  # Any, because `_queues` is a higher layer
-        self.sealer = FrameSealer(context, self.log)
+        # Only messages wait for another sender's rotation. A request or a job's lease could expire meanwhile.
+        self.sealer = FrameSealer(context, self.log, max_rotation_delay=send_timeout / 4)
         self.outbox = Outbox(context.connections, room_id, context.user, self.sealer, timeout=send_timeout)
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
         self._queue_sealer = FrameSealer(context, self.log)

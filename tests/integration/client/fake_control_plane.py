@@ -15,7 +15,7 @@ from unibus.client._logs.changes import SignedChange
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.heads import digest
 from unibus.crypto.nkeys import DeviceId
-from unibus.model.api.schemas import AppendRequest, BusView, KeysPage, RoomsPage, SealedKey
+from unibus.model.api.schemas import AppendRequest, BusView, HeadView, KeysPage, RoomsPage, SealedKey
 from unibus.model.records import DIRECTORY, room_log
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -130,3 +130,17 @@ async def serve_control_plane(world: World, tls: ssl.SSLContext | None = None) -
 def urls(*servers: FakeControlPlane) -> str:
     """Return the servers' URLs in the form that `connect` takes."""
     return ",".join(server.url for server in servers)
+
+
+def records_handler(server: FakeControlPlane, room_id: str) -> Handler:
+    """Return a handler that serves and appends the room's records."""
+
+    async def handler(request: web.Request) -> web.Response:
+        if request.method == "GET":
+            return server.records(room_log(room_id), request)
+        body = AppendRequest.model_validate_json(await request.read())
+        sealed = {user: unb64u(key) for user, key in body.sealed.items()}
+        head = server.world.append(SignedChange(room_log(room_id), body.record.encode(), sealed)).head
+        return web.json_response(text=HeadView(sequence=head.sequence, hash=head.hash).model_dump_json())
+
+    return handler

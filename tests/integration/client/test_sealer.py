@@ -6,17 +6,21 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import web
 
-from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, Handler, respond_with
+from tests.integration.client.fake_control_plane import (
+    SHORT_TIMEOUT,
+    FakeControlPlane,
+    Handler,
+    records_handler,
+    respond_with,
+)
 from tests.support.builders import identity
 from tests.support.internals import context_of, new_sealer, session_of
 from tests.support.world import World
 from unibus._errors import RoomMissingError
-from unibus.client._logs.changes import SignedChange
 from unibus.client.client import Client, connect
-from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import open_frame, read_envelope
 from unibus.errors import VerificationError
-from unibus.model.api.schemas import AppendRequest, HeadView
+from unibus.model.api.schemas import HeadView
 from unibus.model.records import read_record, room_log
 
 
@@ -24,20 +28,6 @@ from unibus.model.records import read_record, room_log
 async def client(server: FakeControlPlane) -> AsyncIterator[Client]:
     async with connect(server.url, identity("bob")) as client:
         yield client
-
-
-def records_handler(server: FakeControlPlane, room_id: str) -> Handler:
-    """Return a handler that serves and appends the room's records."""
-
-    async def handler(request: web.Request) -> web.Response:
-        if request.method == "GET":
-            return server.records(room_log(room_id), request)
-        body = AppendRequest.model_validate_json(await request.read())
-        sealed = {user: unb64u(key) for user, key in body.sealed.items()}
-        head = server.world.append(SignedChange(room_log(room_id), body.record.encode(), sealed)).head
-        return web.json_response(text=HeadView(sequence=head.sequence, hash=head.hash).model_dump_json())
-
-    return handler
 
 
 def racing_keys_handler(server: FakeControlPlane, client: Client, room_id: str, change: str) -> Handler:

@@ -13,6 +13,7 @@ from typing import Protocol
 from unibus._errors import SealedKeyInvalidError, SealedKeyMissingError
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
+from unibus.client._sending.rotation import wait_for_rotation
 from unibus.crypto.frames import (
     MAX_COUNTER,
     MAX_FRAME_BYTES,
@@ -73,9 +74,20 @@ class SenderSession:
 
 
 class FrameSealer:
-    """Provides an up-to-date `SealFunction` for one room."""
+    """Provides an up-to-date `SealFunction` for one room.
 
-    def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = MAX_SESSION_BYTES) -> None:
+    `max_rotation_delay` limits the seconds that the sealer waits for another sender to rotate a large room's key.
+    """
+
+    def __init__(
+        self,
+        context: ClientContext,
+        room: RoomLog,
+        *,
+        session_bytes: int = MAX_SESSION_BYTES,
+        max_rotation_delay: float = 0.0,
+    ) -> None:
+        self._max_rotation_delay = max_rotation_delay
         self._session_bytes = session_bytes
         self._loop = asyncio.get_running_loop()
         self._context = context
@@ -112,6 +124,7 @@ class FrameSealer:
             force_sync = False
         refresh = force_sync or self._logs_block_sending()  # the local logs may be outdated, so sync before failing
         has_synced = False
+        has_waited = False
         while True:
             generation = self._stale_generation
             directory = context.directory
@@ -126,7 +139,11 @@ class FrameSealer:
             if (seal := self._get_cached_seal(heads)) is not None:
                 return seal
             if room.state.rotation_due(directory):
-                await room.rotate(only_if_due=True)
+                if has_waited:
+                    await room.rotate(only_if_due=True)
+                else:
+                    await wait_for_rotation(context.replica, room, self._max_rotation_delay)
+                    has_waited = True
                 continue
             try:
                 key = await room.get_current_key()

@@ -8,7 +8,8 @@ To detect that, each room records:
 1. The delivered counters of each session, and the sequences of the latest ones. A frame may reappear only at the same
    sequence, and before all later frames of its session.
 2. For each sender, a *floor*: the latest timestamp and highest sequence of the sessions that were evicted from (1). A
-   frame of an unknown session that was sent before the floor but is stored after it is a replay.
+   frame of an unknown session that was sent before the floor but is stored after it is a replay. An evicted session
+   can return to (1) without its earlier frames, so the floor still covers those frames.
 3. Which log heads, and therefore removals, were known from which sequence on (see `FrameValidator`).
 4. The latest range that was read without gaps, so a resuming reader knows the next counters (see `frame_order`).
 
@@ -17,7 +18,6 @@ alone, rejects every frame that was delivered before it started.
 """
 
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import accumulate
@@ -30,11 +30,14 @@ from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import Envelope, FrameContent
 from unibus.errors import InvalidInputError
 
-MAX_SESSIONS = 256
+SESSIONS_PER_SENDER = 4  # each process of a device has its own session
+MIN_CAPACITY = 256  # sessions in a room with few senders
+MAX_CAPACITY = 2048  # sessions in any room: enough for `MAX_ROOM_MEMBERS`, and a bound if a member keeps adding devices
 COUNTER_WINDOW = 64  # counters tracked individually per session
 MAX_SAVED_SEQUENCES = 64  # per sender
 MAX_HEAD_ENTRIES = 64
 _MASK = (1 << COUNTER_WINDOW) - 1
+_NO_FLOOR = (-1, 0)
 
 
 @dataclass(slots=True)
@@ -108,7 +111,7 @@ class ReplayState:
         self._contiguous = (0, 0)  # (start, end] of the sequences delivered without gaps
         # (stream sequence, room head, directory head): the newest record numbers known at that sequence, ascending.
         self._heads: list[tuple[int, int, int]] = []
-        self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
+        self._sessions: dict[str, dict[bytes, SessionWindow]] = {}  # by sender and session
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
         self._unknown: dict[object, object] = {}  # JSON fields that a newer unibus has saved
 
@@ -123,17 +126,20 @@ class ReplayState:
         """
         sender = envelope.device.nkey
         counter = envelope.counter
-        window = self._sessions.get((sender, envelope.session))
+        window = self._get_window(envelope)
         # A new frame belongs after everything received before. If the node gives it an older sequence, treat it as
         # the newest anyway, so that a replay cannot pass as a rereading of history.
         effective_sequence = inf if live_after is not None and sequence <= live_after else sequence
+        floor, max_sequence = self._floors.get(sender, _NO_FLOOR)
         if window is not None:
-            if window.is_seen_or_expired(counter) and not window.may_appear_at(counter, effective_sequence):
+            is_seen = window.is_seen_or_expired(counter)
+            may_be_forgotten = sent_at <= floor and counter < window.max_counter
+            if (is_seen or may_be_forgotten) and not window.may_appear_at(counter, effective_sequence):
                 raise FrameReplayedError(
                     f"frame {counter} from {sender[:12]}… was already delivered at another position"
                 )
-            return
-        floor, max_sequence = self._floors.get(sender, (-1, 0))
+            if is_seen or not self._is_below_floor(sender, window):
+                return
         if sent_at <= floor and effective_sequence > max_sequence:
             raise FrameReplayedError(
                 f"a frame from {sender[:12]}… predates frames that were already delivered: it is a replay, or the"
@@ -143,10 +149,11 @@ class ReplayState:
     def record(self, envelope: Envelope, content: FrameContent, sequence: int) -> None:
         """Record an accepted frame."""
         counter = envelope.counter
-        self._add(
-            (envelope.device.nkey, envelope.session),
-            SessionWindow(counter, sequence, content.sent_at, 1, {counter: sequence}),
-        )
+        is_new_session = self._get_window(envelope) is None
+        update = SessionWindow(counter, sequence, content.sent_at, 1, {counter: sequence})
+        self._add(envelope.device.nkey, envelope.session, update)
+        if is_new_session:
+            self._evict()
         self.record_heads(sequence, content.room_head.sequence, content.directory_head.sequence)
         self.last_sequence = max(self.last_sequence, sequence)
 
@@ -167,7 +174,7 @@ class ReplayState:
     @property
     def latest_sent_at(self) -> int:
         """The latest timestamp among the delivered frames, in Unix milliseconds."""
-        timestamps = [window.sent_at for window in self._sessions.values()]
+        timestamps = [window.sent_at for windows in self._sessions.values() for window in windows.values()]
         return max([0, *timestamps, *(sent_at for sent_at, _ in self._floors.values())])
 
     def clear_heads(self) -> None:
@@ -191,17 +198,20 @@ class ReplayState:
         start, end = self._contiguous
         if sequence <= end:
             return None
-        window = self._sessions.get((envelope.device.nkey, envelope.session))
-        if window is not None:
+        sender = envelope.device.nkey
+        window = self._get_window(envelope)
+        if window is not None and not self._is_below_floor(sender, window):
             return SessionCursor(window.max_counter, window.sent_at) if window.sequence > start else None
-        return SESSION_START if start == 0 and envelope.device.nkey not in self._floors else None
+        return SESSION_START if start == 0 and sender not in self._floors else None
 
     def merge(self, other: "ReplayState") -> None:
         """Merge the state of another process with the same identity. Do not use `other` afterwards."""
         for sender, floor in other._floors.items():  # noqa: SLF001 - same class
             self.raise_floor(sender, *floor)
-        for key, session in other._sessions.items():  # noqa: SLF001 - same class
-            self._add(key, session)
+        for sender, windows in other._sessions.items():  # noqa: SLF001 - same class
+            for session, window in windows.items():
+                self._add(sender, session, window)
+        self._evict()
         for heads in other._heads:  # noqa: SLF001 - same class
             self.record_heads(*heads)
         self.last_sequence = max(self.last_sequence, other.last_sequence)
@@ -214,22 +224,22 @@ class ReplayState:
         A session is a list of its id, four fields of its `SessionWindow`, and then its frames' sequences. To keep the
         file small, those are saved as distances below the highest one, and only about `MAX_SAVED_SEQUENCES` per sender.
         """
-        sequences: dict[str, list[int]] = {}
-        for (sender, _), window in self._sessions.items():
-            sequences.setdefault(sender, []).extend(window.sequences.values())
-        since = {sender: min(sorted(numbers)[-MAX_SAVED_SEQUENCES:]) for sender, numbers in sequences.items()}
         sessions: dict[str, list[list[object]]] = {}
         # Sorted, so that processes with the same state do not keep rewriting each other's file.
-        for (sender, session), window in sorted(self._sessions.items(), key=itemgetter(0)):
-            fields = [
-                b64u(session),
-                window.max_counter,
-                window.sequence,
-                window.sent_at,
-                window.bitmap,
-                *window.sequence_deltas(since[sender]),
+        for sender, windows in sorted(self._sessions.items()):
+            sequences = [sequence for window in windows.values() for sequence in window.sequences.values()]
+            since = min(sorted(sequences)[-MAX_SAVED_SEQUENCES:])
+            sessions[sender] = [
+                [
+                    b64u(session),
+                    window.max_counter,
+                    window.sequence,
+                    window.sent_at,
+                    window.bitmap,
+                    *window.sequence_deltas(since),
+                ]
+                for session, window in sorted(windows.items())
             ]
-            sessions.setdefault(sender, []).append(fields)
         return self._unknown | {
             "last": [self.last_sequence, *self.heads()],
             "contiguous": self._contiguous,
@@ -238,24 +248,39 @@ class ReplayState:
             "sessions": sessions,
         }
 
-    def _add(self, key: tuple[str, bytes], update: SessionWindow) -> None:
-        window = self._sessions.get(key)
-        if window is not None:
-            if window != update:  # most merged sessions were written by this process
-                window.merge(update)
-            return
-        self._sessions[key] = update
-        if len(self._sessions) > MAX_SESSIONS:
-            # Evict from the sender with the most sessions, like `PerSenderLRU`. Pick the oldest by timestamp, because
-            # rereading history and merging also touch old sessions.
-            session_counts = Counter(sender for sender, _ in self._sessions)
-            evicted_key = min(self._sessions, key=lambda item: (-session_counts[item[0]], self._sessions[item].sent_at))
-            session = self._sessions.pop(evicted_key)
-            self.raise_floor(evicted_key[0], session.sent_at, session.sequence)
+    def _get_window(self, envelope: Envelope) -> SessionWindow | None:
+        return self._sessions.get(envelope.device.nkey, {}).get(envelope.session)
+
+    def _is_below_floor(self, sender: str, window: SessionWindow) -> bool:
+        """Return whether later frames of the session may have been evicted, as after rereading part of its history."""
+        return (window.sent_at, window.sequence) < self._floors.get(sender, _NO_FLOOR)
+
+    def _add(self, sender: str, session: bytes, update: SessionWindow) -> None:
+        windows = self._sessions.setdefault(sender, {})
+        window = windows.setdefault(session, update)
+        if window != update:  # most merged sessions were written by this process
+            window.merge(update)
+
+    def _evict(self) -> None:
+        """Evict the sessions that exceed the capacity, from the senders with the most, like `PerSenderLRU`."""
+        capacity = min(max(MIN_CAPACITY, SESSIONS_PER_SENDER * len(self._sessions)), MAX_CAPACITY)
+        while (excess := sum(map(len, self._sessions.values())) - capacity) > 0:
+            max_count = max(map(len, self._sessions.values()))
+            # Pick the oldest by timestamp, because rereading history and merging also touch old sessions.
+            candidates = [
+                min((window.sent_at, window.sequence, sender, session) for session, window in windows.items())
+                for sender, windows in self._sessions.items()
+                if len(windows) == max_count
+            ]
+            for sent_at, sequence, sender, session in sorted(candidates)[:excess]:
+                self.raise_floor(sender, sent_at, sequence)
+                del self._sessions[sender][session]
+                if not self._sessions[sender]:
+                    del self._sessions[sender]
 
     def raise_floor(self, sender: str, sent_at: int, sequence: int) -> None:
         """Advance the replay floor of `sender`, which covers the sessions that are no longer tracked."""
-        floor, max_sequence = self._floors.get(sender, (-1, 0))
+        floor, max_sequence = self._floors.get(sender, _NO_FLOOR)
         self._floors[sender] = (max(floor, sent_at), max(max_sequence, sequence))
 
 
@@ -281,7 +306,8 @@ def load_replay_state(data: object) -> ReplayState:
                 state.raise_floor(sender, *_parse_numbers(floor, 2))
             for sender, fields in sessions.items():
                 for session, window in map(_parse_session, _parse_list(fields)):
-                    state._add((sender, session), window)  # noqa: SLF001 - same module
+                    state._add(sender, session, window)  # noqa: SLF001 - same module
+            state._evict()  # noqa: SLF001 - same module
             return state
         case _:
             raise InvalidInputError("malformed replay state")

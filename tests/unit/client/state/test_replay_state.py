@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import product
 
 import pytest
 from hypothesis import given, settings
@@ -13,15 +14,18 @@ from tests.support.work import count_lines
 from unibus._errors import FrameReplayedError
 from unibus.client._state.replay_state import (
     COUNTER_WINDOW,
+    MAX_CAPACITY,
     MAX_HEAD_ENTRIES,
     MAX_SAVED_SEQUENCES,
-    MAX_SESSIONS,
+    MIN_CAPACITY,
+    SESSIONS_PER_SENDER,
     ReplayState,
     load_replay_state,
 )
 from unibus.crypto.frames import Envelope, FrameContent
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import InvalidInputError
+from unibus.model.bodies import MAX_ROOM_MEMBERS
 
 
 @dataclass(frozen=True)
@@ -148,7 +152,7 @@ def test_concurrent_readers_accept_same_frames() -> None:
 
 def many_sessions() -> Iterator[StoredFrame]:
     """Yield more single-frame sessions than are kept, as from a sender that restarts for each message."""
-    for number in range(2 * MAX_SESSIONS):
+    for number in range(2 * MIN_CAPACITY):
         yield StoredFrame("bob", number, 0, number + 1)
 
 
@@ -172,7 +176,7 @@ def test_evicted_frame_cannot_move_within_history() -> None:
     read(state, stream)
     state = round_trip(state)
     read(state, stream)
-    for old in stream[: MAX_SESSIONS // 2]:
+    for old in stream[: MIN_CAPACITY // 2]:
         with pytest.raises(FrameReplayedError):
             state.check(old.envelope, old.content.sent_at, state.last_sequence - 1, None)
 
@@ -202,7 +206,7 @@ def test_timestamp_floor_is_per_sender() -> None:
         ],
     )
     evicted = Envelope(1, device("mallory"), bytes(16), 0)
-    for number in range(2 * MAX_SESSIONS):
+    for number in range(2 * MIN_CAPACITY):
         envelope = Envelope(1, device("mallory"), (2**64 + number).to_bytes(16, "big"), 0)
         state.record(envelope, FrameContent(2**60, EMPTY_HEAD, EMPTY_HEAD, (b"",)), 10_000 + number)
     ada = StoredFrame("ada", 77, 0, 20_000)
@@ -211,22 +215,116 @@ def test_timestamp_floor_is_per_sender() -> None:
         state.check(evicted, 2**59, 20_001, None)
 
 
+def build_fleet_stream(senders: int, rounds: int, sessions: int = 1) -> list[StoredFrame]:
+    """Build the frames of senders that take turns. Each sender's sessions take turns too."""
+    turns = product(range(rounds), range(sessions), range(senders))
+    return [
+        StoredFrame(f"machine-{sender}", session, counter, sequence)
+        for sequence, (counter, session, sender) in enumerate(turns, 1)
+    ]
+
+
+def assert_replays_rejected(state: ReplayState, frames: list[StoredFrame]) -> None:
+    """Offer each frame as a new one, to a live reader and to a reader of history."""
+    for frame, live_after in product(frames, (state.last_sequence, None)):
+        with pytest.raises(FrameReplayedError):
+            state.check(frame.envelope, frame.content.sent_at, state.last_sequence + 100, live_after)
+
+
+@pytest.mark.parametrize(("senders", "sessions"), [(300, 1), (MAX_ROOM_MEMBERS, SESSIONS_PER_SENDER)])
+def test_fleet_keeps_its_sessions(senders: int, sessions: int) -> None:
+    state = ReplayState()
+    stream = build_fleet_stream(senders, 2, sessions)
+    read(state, stream)
+    state = round_trip(state)
+    assert_replays_rejected(state, stream)
+    assert state.dump()["floors"] == {}
+
+
+def test_loading_and_merging_keep_sessions_that_fit() -> None:
+    """The capacity depends on the number of senders, and bob's sessions come before the other senders are known."""
+    state = ReplayState()
+    read(state, [StoredFrame("bob", 0, 0, 1), *build_fleet_stream(300, 1), *many_sessions()])
+    saved = json.loads(json.dumps(state.dump()))
+    saved["sessions"] = {device("bob").nkey: []} | saved["sessions"]
+    merged = ReplayState()
+    merged.merge(load_replay_state(saved))
+    assert merged.dump() == state.dump()
+
+
+def test_device_flood_is_bounded_and_allows_no_replay() -> None:
+    state = ReplayState()
+    stream = build_fleet_stream(MAX_CAPACITY + 10, 1)
+    stream.append(StoredFrame("machine-0", 0, 1, len(stream) + 1))
+    read(state, stream)
+    assert len(json.loads(json.dumps(state.dump()))["sessions"]) == MAX_CAPACITY
+    assert_replays_rejected(round_trip(state), stream)
+
+
+def test_returning_session_rejects_its_forgotten_frames() -> None:
+    state = ReplayState()
+    stream = [*many_sessions(), StoredFrame("bob", 0, 1, 10_000)]
+    read(state, stream)
+    assert_replays_rejected(round_trip(state), stream)
+    read(state, stream)
+
+
+def test_partly_reread_session_rejects_its_forgotten_frames() -> None:
+    state = ReplayState()
+    stream = build_stream(10)
+    state.raise_floor(device("bob").nkey, stream[-1].content.sent_at, 10)
+    state.mark_contiguous(0, 10)
+    read(state, stream[:3])
+    assert_replays_rejected(round_trip(state), stream)
+    new = StoredFrame("bob", 0, 10, 11)
+    assert state.get_cursor(new.envelope, new.sequence) is None  # the forgotten frames are not missing
+    read(state, [new, *stream])
+
+
+def test_floor_allows_honest_frames_of_tracked_session() -> None:
+    state = ReplayState()
+    state.raise_floor(device("bob").nkey, 5_000, 5)
+    delayed, delivered, after_clock_step = (StoredFrame("bob", 0, counter, 6 + counter) for counter in range(3))
+    read(state, [delivered])
+    for frame in (delayed, after_clock_step):
+        state.check(frame.envelope, 4_000, frame.sequence, None)
+
+
+@settings(max_examples=100, deadline=None)
+@given(
+    turns=st.lists(st.tuples(st.sampled_from(["ada", "bob", "dan"]), st.integers(0, 2)), min_size=12), data=st.data()
+)
+def test_eviction_allows_honest_frames_and_no_replay(turns: list[tuple[str, int]], data: st.DataObject) -> None:
+    stream = [StoredFrame(*turn, turns[:index].count(turn), index + 1) for index, turn in enumerate(turns)]
+    state = ReplayState()
+    delivered: list[StoredFrame] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("unibus.client._state.replay_state.MAX_CAPACITY", data.draw(st.integers(1, 6), label="capacity"))
+        for _ in range(4):
+            run = round_trip(state) if data.draw(st.booleans(), label="knows earlier runs") else ReplayState()
+            start, end = sorted(data.draw(st.tuples(*[st.integers(0, len(stream))] * 2), label="from and to"))
+            read(run, stream[start:end])
+            delivered += stream[start:end]
+            state.merge(round_trip(run))
+            assert_replays_rejected(state, delivered)
+
+
 def test_state_size_is_bounded() -> None:
     state = ReplayState()
     read(state, list(many_sessions()))
     read(state, [StoredFrame("bob", 0, counter, 10_000 + counter) for counter in range(1, 10 * COUNTER_WINDOW)])
-    assert len(json.dumps(state.dump())) < 100 * MAX_SESSIONS
+    assert len(json.dumps(state.dump())) < 100 * MIN_CAPACITY
     for number in range(2 * MAX_HEAD_ENTRIES):
         head = Head(number, bytes(32))
         state.record(Envelope(1, device("bob"), bytes(16), 999), FrameContent(0, head, head, (b"",)), 20_000 + number)
     read(
         state,
         [
-            StoredFrame("ada", sequence % MAX_SESSIONS, sequence // MAX_SESSIONS, 30_000 + sequence)
+            StoredFrame("ada", sequence % MIN_CAPACITY, sequence // MIN_CAPACITY, 30_000 + sequence)
             for sequence in range(5_000)
         ],
     )
-    assert len(json.dumps(state.dump())) < 150 * MAX_SESSIONS
+    assert len(json.dumps(state.dump())) < 150 * MIN_CAPACITY
 
 
 def test_eviction_cost_does_not_grow_with_frames() -> None:
@@ -234,11 +332,11 @@ def test_eviction_cost_does_not_grow_with_frames() -> None:
 
     def cost(frames_per_session: int) -> int:
         state = ReplayState()
-        read(state, build_stream(MAX_SESSIONS * frames_per_session, MAX_SESSIONS))
-        flood = [StoredFrame("bob", MAX_SESSIONS + number, 0, 100_000 + number) for number in range(20)]
+        read(state, build_stream(MIN_CAPACITY * frames_per_session, MIN_CAPACITY))
+        flood = [StoredFrame("bob", MIN_CAPACITY + number, 0, 100_000 + number) for number in range(20)]
         return count_lines(lambda: read(state, flood))
 
-    assert cost(COUNTER_WINDOW) <= cost(1) < 20 * 10 * MAX_SESSIONS
+    assert cost(COUNTER_WINDOW) <= cost(1) < 20 * 10 * MIN_CAPACITY
 
 
 def test_heads_are_independent_of_read_order() -> None:

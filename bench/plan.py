@@ -42,6 +42,12 @@ class Plan:
     week_messages: int = 20_000  # in all of them
     alerts: int = 200
     year_days: int = 365
+    slow_disk_senders: int = 100
+    slow_disk_seconds: float = 5.0  # per round
+    machines: int = 300  # of the fleet that send; the store always has the frames of 300
+    store_megabytes: int = 720
+    small_store_megabytes: int = 180
+    subject_cache_seconds: int = 130  # nats-server keeps a block's subject index for two minutes
 
 
 QUICK = Plan(
@@ -79,4 +85,10 @@ QUICK = Plan(
     week_messages=2000,
     alerts=10,
     year_days=7,
+    slow_disk_senders=16,
+    slow_disk_seconds=1.0,
+    machines=2,
+    store_megabytes=120,
+    small_store_megabytes=90,
+    subject_cache_seconds=0,
 )

@@ -27,5 +27,8 @@ ROWS = {
     24: ["alert"],
     25: ["server"],
     26: ["year"],
+    27: ["slow_syncs"],
+    28: ["retention"],
 }
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23, 24, 25, 26}  # --quick runs these only if --rows names them
+# --quick runs these only if --rows names them.
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23, 24, 25, 26, 27, 28}

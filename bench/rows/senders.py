@@ -40,8 +40,8 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         yield Case(
             (Metric(f"{plan.senders} senders", "messages/s"),),
             (
-                Variant("unibus", partial(_rate, senders, plan.publish_seconds)),
-                Variant("nats-py, synced", partial(_rate, references, plan.publish_seconds), (">= 0.6",)),
+                Variant("unibus", partial(measure_rate, senders, plan.publish_seconds)),
+                Variant("nats-py, synced", partial(measure_rate, references, plan.publish_seconds), (">= 0.6",)),
             ),
         )
     await room.send(body)
@@ -64,7 +64,7 @@ async def _add_user(testbed: Testbed, handle: str) -> IdentityKeys:
     return identity
 
 
-async def _rate(senders: Sequence[Send], seconds: float) -> Sample:
+async def measure_rate(senders: Sequence[Send], seconds: float) -> Sample:
     start = time.perf_counter()
 
     async def count_sends(send: Send) -> int:

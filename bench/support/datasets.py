@@ -32,8 +32,9 @@ class BusData:
     changes: Sequence[Append]
 
 
-def build_bus(owner: IdentityKeys, users: Sequence[tuple[str, IdentityKeys]]) -> BusData:
-    signer, directory = RecordSigner(owner, int(time.time()), os.urandom), Directory()
+def build_bus(owner: IdentityKeys, users: Sequence[tuple[str, IdentityKeys]], age: int = 0) -> BusData:
+    """Build a directory whose records were signed `age` seconds ago."""
+    signer, directory = RecordSigner(owner, int(time.time()) - age, os.urandom), Directory()
     changes = [_apply(signer.create_bus("owner"), directory)]
     for handle, user in users:
         admission = UserAdmit(handle=handle, role="member", card=user.card())

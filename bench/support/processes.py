@@ -123,14 +123,14 @@ def make_directory(directory: Path) -> Path:
     return directory
 
 
-async def wait_healthy(url: str) -> None:
+async def wait_healthy(url: str, interval: float = POLL_INTERVAL) -> None:
     async with aiohttp.ClientSession() as session:
         while True:
             with contextlib.suppress(aiohttp.ClientConnectionError):
                 async with session.get(url) as response:
                     if response.status == 200:
                         return
-            await asyncio.sleep(POLL_INTERVAL)
+            await asyncio.sleep(interval)
 
 
 async def wait_listening(port: int) -> None:

@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 from bench import report
 from bench.__main__ import main
+from bench.fleet import slow_disk
+from bench.fleet.machines import Report
+from bench.fleet.soak import Received
 from bench.harness import Case, Metric, Sample, Spread, Variant, measure_case, percentile, summarize
 from bench.rows import ROWS
 from click.testing import CliRunner
@@ -59,6 +62,25 @@ def test_every_row_can_be_imported() -> None:
 
 def test_unknown_row_is_rejected() -> None:
     assert "'99' is not one of" in CliRunner().invoke(main, ["--rows", "1,99"]).output
+
+
+def test_the_slow_disk_counts_syncs_and_repeated_reads_of_its_own_files(tmp_path: Path) -> None:
+    (tmp_path / "block").write_bytes(bytes(100_000))
+    script = """
+        dd if=block of=copy bs=1M conv=fsync
+        dd if=block of=copy bs=1M oflag=sync
+        dd if=/bin/sh of=copy bs=1M conv=fdatasync
+    """
+    subprocess.run([*slow_disk.command_prefix(tmp_path), "/bin/sh", "-ec", script], cwd=tmp_path, check=True)
+    assert slow_disk.read_usage(tmp_path) == slow_disk.DiskUsage(syncs=3, bytes_read=200_000)
+
+
+@pytest.mark.parametrize(("numbers", "problems"), [([1, 2], 0), ([1, 2, 3], 0), ([1], 1), ([2, 1], 1), ([1, 2, 2], 1)])
+def test_the_fleet_run_finds_lost_reordered_and_repeated_reports(numbers: list[int], problems: int) -> None:
+    received = Received()
+    received.numbers["machine"] = numbers
+    reports = [Report("machine", number, acknowledged=number < 3) for number in (1, 2, 3)]
+    assert len(received.find_problems(reports)) == problems
 
 
 @pytest.mark.slow

@@ -24,13 +24,15 @@ from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, Qu
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
-from unibus.client.messages import START, Message, Position
+from unibus.client.messages import START, Message, Position, frame_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
 from unibus.errors import BusRestoredError, JobError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
 OUTAGE_DELAY = 5.0  # seconds until a job that met an outage runs again
+MAX_READ_DELAY = 2.0
+"""Seconds by which a worker's reading may lag before it assumes that retention can have overtaken it."""
 _RESEND_DELAY = 1.0  # seconds
 
 
@@ -89,6 +91,7 @@ class Worker:
         self._leaving = False
         self._saved_through = 0  # the last frame in this worker's last checkpoint
         self._retention_mark = queue.retention_mark
+        self._is_lagging = False  # only in a room that has had a retention limit
         # The interval is random, so that workers do not all write a checkpoint at once.
         self._checkpoint_frames = CHECKPOINT_FRAMES * random.uniform(1, 1.5)  # noqa: S311 - jitter
 
@@ -128,13 +131,23 @@ class Worker:
                     # backlog. Read the backlog again, so that such a job does not run twice.
                     self._retention_mark = mark
                     self._backlog = Backlog(state.waiting_after)
-                backlog = self._backlog
                 for message in messages:
+                    if mark:
+                        self._check_lag(message)
+                    backlog = self._backlog
                     if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
                         backlog.add(message)
                     if isinstance(event := self._queue.apply(state, message), Cancel):
                         self._interrupt(event.job, message)
                 self._reconcile()
+
+    def _check_lag(self, message: Message) -> None:
+        """Distrust the jobs that were read late, because retention may have removed the events that finished them."""
+        stored_at = frame_of(message).checkpoint.stored_at / 1_000_000
+        is_lagging = abs(time.time() - stored_at) > MAX_READ_DELAY
+        if self._is_lagging and not is_lagging:
+            self._backlog = Backlog(self._state.waiting_after)
+        self._is_lagging = is_lagging
 
     def _interrupt(self, key: str, request: Message) -> None:
         job = self._messages.get(key)
@@ -167,7 +180,8 @@ class Worker:
         """Start and cancel jobs to match the state, and forget the results that it reflects."""
         state = self._state
         held = self._state.held_by(self._id)
-        taken = self._granted | self._backlog.take_through(state.waiting_after)
+        from_backlog = self._backlog.take_through(state.waiting_after)
+        taken = self._granted if self._is_lagging else self._granted | from_backlog  # `_run_job` fetches the others
         self._granted = {key: message for key, message in taken.items() if key in held}
         self._failures = {key: failure for key, failure in self._failures.items() if key in held}
         self._done = {key: ref for key, ref in self._done.items() if key in state.active or key in state.failed}

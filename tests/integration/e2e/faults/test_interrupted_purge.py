@@ -1,17 +1,24 @@
-"""A purge that has deleted a job's result, but not yet the job, never lets anyone read that job."""
+"""A purge that has deleted a job's result, but not yet the job, never lets that job run again."""
 
+import asyncio
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
 
+from tests.support.builders import user
 from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint
 from tests.support.health_checks import is_healthy, wait_for_health
 from tests.support.migration import export
 from tests.support.restore import restore_backdated
+from unibus import Message, Room
 from unibus._errors import BrokerUnavailableError
+from unibus.client._queues.log import QueueLog
+from unibus.client._queues.state import QueueState
+from unibus.client._queues.worker import MAX_READ_DELAY
 from unibus.server.broker.stream import retention
 from unibus.server.broker.stream.sender_purge import PURGE_FILE
 from unibus.server.store.jetstream import JetStream
@@ -75,3 +82,63 @@ async def test_backup(bus: RunningBus, tmp_path: Path) -> None:
     async with run_bus(tmp_path / "restored", process=True) as restored:
         await wait_for_health(restored.daemon, is_healthy)
         assert await read_texts(restored) == ["live"]
+
+
+async def fill(room: Room, megabytes: int) -> None:
+    for _ in range(2 * megabytes):
+        await room.send(bytes(500_000))
+
+
+@pytest.mark.parametrize("large_store_bytes", [0, 2**40], ids=["by sender", "atomic"])
+async def test_lagging_worker_does_not_repeat_a_job_whose_result_was_purged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, large_store_bytes: int
+) -> None:
+    """Bob has received the job, but flow control holds back ada's result until retention has deleted it."""
+    monkeypatch.setattr(retention, "LARGE_STORE_BYTES", large_store_bytes)
+    follow = QueueLog.follow
+    has_frame = asyncio.Event()
+    may_continue = asyncio.Event()
+    runs: list[str] = []
+
+    async def follow_late(queue: QueueLog, state: QueueState) -> AsyncGenerator[Iterable[Message], None]:
+        async with aclosing(follow(queue, state)) as frames:
+            async for messages in frames:
+                if queue.context.user == user("bob"):
+                    has_frame.set()
+                    await may_continue.wait()
+                yield messages
+
+    async def work_until(room: Room, last_job: str) -> None:
+        stop = asyncio.Event()
+
+        async def handle(job: Message) -> None:
+            runs.append(job.text)
+            if job.text == last_job:
+                stop.set()
+
+        await room.queue("q", workers=["ada", "bob"]).work(handle, since="start", allow=["ada"], stop=stop)
+
+    monkeypatch.setattr(QueueLog, "follow", follow_late)
+    async with (
+        run_bus(tmp_path / "data", users=["ada", "bob"]) as bus,
+        bus.connect_as("ada") as ada,
+        bus.connect_as("bob") as bob,
+        asyncio.TaskGroup() as tasks,
+    ):
+        room = await ada.create_room("jobs")
+        await room.add("bob")
+        await room.set_retention(max_age=None, max_bytes=2**20)
+        bobs_room = await bob.room("jobs")
+        tasks.create_task(work_until(bobs_room, "second"))
+        while not has_frame.is_set():
+            await bobs_room.send("not a job")
+        await room.send("first")
+        await fill(bobs_room, 7)
+        await work_until(room, "first")
+        await fill(bobs_room, 2)
+        while await bus.node.broker.apply_retention(room.id, None, 2**20):
+            pass
+        await asyncio.sleep(MAX_READ_DELAY)
+        may_continue.set()
+        await room.send("second")
+    assert runs == ["first", "second"]

@@ -83,6 +83,7 @@ async def test_removal_disconnects_reader_on_another_node(shared_cluster: Cluste
             await bob.room("removal")
 
 
+@pytest.mark.changes_bus
 async def test_revocation_disconnects_user_on_another_node(shared_cluster: Cluster) -> None:
     async with AsyncExitStack() as stack:
         ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1"))

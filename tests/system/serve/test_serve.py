@@ -223,6 +223,7 @@ def test_no_node_runs_for_a_bus_elsewhere(household: Household, tmp_path: Path) 
 
 
 @pytest.mark.slow
+@pytest.mark.changes_bus
 def test_first_source_belongs_to_the_server_before_the_gateway_runs(household: Household, tmp_path: Path) -> None:
     server = Server(tmp_path)
     invite = household.server.shell.run_json("user", "invite", "--handle", "fay")[0]["token"]
@@ -239,6 +240,7 @@ def test_first_source_belongs_to_the_server_before_the_gateway_runs(household: H
     assert source["settings"]["Command"].endswith(" https://box.example.org/alerts")
 
 
+@pytest.mark.changes_bus
 def test_second_server_needs_a_handle_and_reports_a_gateway_that_it_does_not_run(
     household: Household, tmp_path: Path
 ) -> None:
@@ -301,6 +303,7 @@ def test_node_that_cannot_start_ends_the_server(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.changes_bus
 def test_administrators_browser_connects_an_agent(household: Household, tmp_path: Path) -> None:
     server = household.server
     server.wait_healthy(*PARTS)

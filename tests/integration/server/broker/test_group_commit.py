@@ -10,11 +10,13 @@ from typing import Any
 
 import pytest
 
-from tests.support.broker.harness import ROOM, BrokerHarness, MemberConnection
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, MemberConnection, TablePolicy, build_broker
+from tests.support.broker.raw_client import raw_member
 from tests.support.load import count_batches
 from tests.support.processes import trace_nats_server
 from unibus.server.broker.ingest.fair_queue import USER_IN_FLIGHT
 from unibus.server.broker.ingest.group_commit import DUPLICATE_BURST, MAX_BATCHED_FRAME_BYTES, MIN_BATCH_FRAMES
+from unibus.server.broker.settings.options import BrokerOptions
 
 Frames = list[tuple[MemberConnection, bytes]]
 
@@ -85,6 +87,30 @@ async def test_copy_of_a_waiting_frame_is_not_written(harness: BrokerHarness, se
     first, copy = await send_together(harness, [(senders[0], b"same")] * 2)
     assert first["seq"] == 1
     assert copy["error"]["pending"]
+
+
+async def test_frames_that_reach_the_storage_limit_all_get_a_reply(tmp_path: Path) -> None:
+    log = LogRecorder()
+    policy = TablePolicy()
+    broker = build_broker(BrokerOptions(tmp_path, port=0, max_store=1 << 20), policy, log.logger)
+    harness = BrokerHarness(broker, policy, log)
+    async with AsyncExitStack() as stack:
+        await broker.start()
+        stack.push_async_callback(broker.stop)
+        senders = [await stack.enter_async_context(harness.connect(harness.member(ROOM))) for _ in range(24)]
+        replies = await send_together(harness, [(sender, os.urandom(60_000)) for sender in senders])
+        acknowledged = sum("error" not in reply for reply in replies)
+        assert 0 < acknowledged == (await broker.messages.state()).messages < len(senders)
+
+
+async def test_unread_frames_of_a_revoked_device_are_discarded(harness: BrokerHarness) -> None:
+    """The user may still write, from another device."""
+    member = harness.member(ROOM)
+    async with raw_member(harness.broker.client_port, member) as thief:
+        thief.write(b"".join(b"PUB %b 3\r\n%03d\r\n" % (member.sender().encode(), number) for number in range(600)))
+        await harness.broker.disconnect(member.user)
+    async with harness.connect(member) as other_device:
+        assert (await other_device.publish())["seq"] == 1
 
 
 @pytest.mark.system

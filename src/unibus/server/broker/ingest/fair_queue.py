@@ -14,13 +14,17 @@ from unibus.server.broker.ingest.admission import Rejection, deduplication_id, r
 
 @dataclass(frozen=True)
 class PendingFrame:
-    """A frame to be stored. `reply` may be empty; `received_at` is in seconds of a monotonic clock."""
+    """A frame to be stored. `reply` may be empty; `received_at` is in seconds of a monotonic clock.
+
+    `is_first` says that the user had no other pending frame, so that any wait is not the user's own doing.
+    """
 
     user: str
     room: str
     data: bytes
     reply: str
     received_at: float
+    is_first: bool = True
 
     @property
     def subject(self) -> str:
@@ -83,6 +87,9 @@ class FairQueue:
         self._ready: OrderedDict[str, _UserQueue] = OrderedDict()
         self._pending = _Usage(NODE_PENDING)
         self._in_flight = _Usage(NODE_IN_FLIGHT)
+
+    def has_pending(self, user: str) -> bool:
+        return user in self._users
 
     def put(self, frame: PendingFrame) -> Rejection | None:
         """Append `frame` to its sender's queue, or return the limit that prevents it."""

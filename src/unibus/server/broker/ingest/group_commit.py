@@ -7,45 +7,85 @@ and delivered only after the last sync. There is no timer, so a frame on an idle
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import resolve_future
 from unibus.server.broker.ingest.admission import Rejection
-from unibus.server.broker.ingest.fair_queue import PendingFrame
+from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, PendingFrame
 from unibus.server.broker.ingest.writer import FrameWriter, Outcome, Refused, Stored
+from unibus.server.broker.process.status import NatsStatus
 
 MIN_BATCH_FRAMES = 8
 MAX_BATCHED_FRAME_BYTES = 64 << 10
 """A larger frame is written singly, because nats-server writes a batch to the disk twice."""
+MIN_FREE_BYTES = 2 * NODE_IN_FLIGHT.bytes
+"""Closer to its storage limit, nats-server could store half of a batch, and neither sync it nor reply."""
 DUPLICATE_BURST = 2
 """Duplicates after which a user's frames are written singly. A duplicate makes JetStream refuse its whole batch."""
 _DUPLICATE_RATE = 1 / 300  # per second
+_MAX_STORAGE_OVERHEAD = 300  # bytes of subject, headers and checksum that are stored with a frame
 _MAX_TRACKED_USERS = 10_000
 
 
-def split_group(
-    group: Sequence[PendingFrame], may_batch: Callable[[str], bool]
-) -> tuple[list[PendingFrame], list[PendingFrame]]:
-    """Return a batch, which may be empty, and the frames to write singly after it. Each user's order is kept."""
+class Group(NamedTuple):
+    """A batch, which may be empty; the frames to write singly after it; and the frames that wait for the next group."""
+
+    batch: list[PendingFrame]
+    singles: list[PendingFrame]
+    deferred: list[PendingFrame]
+
+
+def form_group(frames: Sequence[PendingFrame], may_batch: Callable[[str], bool]) -> Group:
+    """Keep each user's order, and take from each user at most one frame that needs a sync of its own."""
     batch = []
-    singles = []
-    users_with_singles = set()
-    for frame in group:
-        if frame.user in users_with_singles or len(frame.data) > MAX_BATCHED_FRAME_BYTES or not may_batch(frame.user):
-            users_with_singles.add(frame.user)
-            singles.append(frame)
+    singles: dict[str, PendingFrame] = {}  # by user
+    deferred = []
+    for frame in frames:
+        if frame.user in singles:
+            deferred.append(frame)
+        elif len(frame.data) > MAX_BATCHED_FRAME_BYTES or not may_batch(frame.user):
+            singles[frame.user] = frame
         else:
             batch.append(frame)
     if len(batch) < MIN_BATCH_FRAMES:
-        return [], list(group)
-    return batch, singles
+        return Group([], [*batch, *singles.values()], deferred)
+    return Group(batch, list(singles.values()), deferred)
+
+
+class FreeSpace:
+    """Tracks the bytes below nats-server's storage limit between two polls of its status."""
+
+    def __init__(self, get_status: Callable[[], NatsStatus]) -> None:
+        self._get_status = get_status
+        self._status: NatsStatus | None = None
+        self._free_bytes = 0
+
+    def count(self, size: int) -> None:
+        """Count a stored frame of `size` bytes."""
+        self._free_bytes = self.estimate() - size - _MAX_STORAGE_OVERHEAD
+
+    def estimate(self) -> int:
+        if (status := self._get_status()) is not self._status:
+            self._status = status
+            self._free_bytes = status.max_bytes - status.stored_bytes
+        return self._free_bytes
 
 
 class GroupCommit:
-    """Writes one group at a time. `check` is called just before each attempt to write a frame, and can reject it."""
+    """Writes one group at a time.
 
-    def __init__(self, writer: FrameWriter, check: Callable[[PendingFrame], Rejection | None]) -> None:
+    Args:
+        writer: Publishes to JetStream.
+        check: Called just before each attempt to write a frame, and can reject it.
+        free_bytes: Returns the space below nats-server's storage limit.
+    """
+
+    def __init__(
+        self, writer: FrameWriter, check: Callable[[PendingFrame], Rejection | None], free_bytes: Callable[[], int]
+    ) -> None:
         self._writer = writer
+        self._free_bytes = free_bytes
         self._check = check
         self._waiting: list[PendingFrame] = []
         self._outcomes: dict[str, asyncio.Future[Outcome]] = {}  # by frame id
@@ -63,14 +103,16 @@ class GroupCommit:
     async def run(self) -> None:
         """Write groups until cancelled."""
         while True:
-            await self._has_frames.wait()
-            self._has_frames.clear()
-            group = [frame for frame in self._waiting if self._admit(frame)]
-            self._waiting.clear()
-            batch, singles = split_group(group, self._may_batch)
-            if batch:
-                await self._write_batch(batch)
-            await self._write_singly(singles)
+            if not self._waiting:
+                self._has_frames.clear()
+                await self._has_frames.wait()
+            group = form_group([frame for frame in self._waiting if self._admit(frame)], self._may_batch)
+            self._waiting = group.deferred
+            if group.batch and self._free_bytes() >= MIN_FREE_BYTES:
+                await self._write_batch(group.batch)
+                await self._write_singly(group.singles)
+            else:
+                await self._write_singly(group.batch + group.singles)
 
     async def _write_batch(self, batch: Sequence[PendingFrame]) -> None:
         match await self._writer.write_batch(batch):

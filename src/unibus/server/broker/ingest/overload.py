@@ -3,7 +3,7 @@
 from collections import deque
 
 SLOW_SECONDS = 2.0
-"""A frame is slow if the node has not stored it this long after receiving it."""
+"""A frame is slow if the node has not stored it this long after receiving it, and its sender had no backlog."""
 WINDOW_SECONDS = 60.0
 MIN_SLOW_PERIODS = 10
 """A node is overloaded if this many periods of `SLOW_SECONDS` within the window had a slow frame."""

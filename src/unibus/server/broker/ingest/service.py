@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import math
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 from weakref import WeakValueDictionary
@@ -28,10 +29,11 @@ from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderRateLimiter, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import FairQueue, PendingFrame
-from unibus.server.broker.ingest.group_commit import GroupCommit
+from unibus.server.broker.ingest.group_commit import FreeSpace, GroupCommit
 from unibus.server.broker.ingest.overload import OVERLOADED, SLOW_SECONDS, OverloadDetector
 from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.ingest.writer import FrameSummary, FrameWriter, Outcome, Refused, Stored
+from unibus.server.broker.process.status import NatsStatus
 from unibus.server.broker.settings.cluster import node_local
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.services.interfaces import RevokedAccess
@@ -68,6 +70,7 @@ class IngestService:
         members: Disconnects users who flood.
         consumers: Handles control requests.
         quota: Counts stored frames and tracks who may store no more; None if quotas are not enforced.
+        get_status: Returns nats-server's status as of the last poll.
     """
 
     def __init__(
@@ -79,6 +82,7 @@ class IngestService:
         members: MemberConnections,
         consumers: ConsumerManager,
         quota: MessageQuota | None,
+        get_status: Callable[[], NatsStatus],
     ) -> None:
         self._context = context
         self._connections = connections
@@ -97,7 +101,8 @@ class IngestService:
         self._queue_timeout = STANDALONE_TIMEOUT if self._is_standalone else QUEUE_TIMEOUT
         ack_timeout = STANDALONE_TIMEOUT if self._is_standalone else ACK_TIMEOUT
         self._writer = FrameWriter(core, context.loss_detector, ack_timeout, self._count_stored)
-        self._group_commit = GroupCommit(self._writer, self._check_not_revoked)
+        self._free_space = FreeSpace(get_status)
+        self._group_commit = GroupCommit(self._writer, self._check_not_revoked, self._free_space.estimate)
         self._notices: dict[str, _Notice] = {}  # by frame id, for each pending frame of a standalone node
         self._revoked_at: dict[RevokedAccess, float] = {}
         self._overload = OverloadDetector()
@@ -120,8 +125,14 @@ class IngestService:
         await self._group_commit.run()
 
     def revoke(self, user: str, room: str | None) -> None:
-        """Reject the frames of `user` that have been received but not written, for `room` or for all rooms."""
+        """Reject the frames of `user` that have been received but not written, for `room` or for all rooms.
+
+        For all rooms, the caller must disconnect the user at once: nothing is received until their next login.
+        """
         self._revoked_at[user, room] = time.monotonic()
+        if room is None and user in self._connections.users:
+            # Discard the unread frames too. They may come from a revoked device of a user who can still write.
+            self._connections.release(user)
 
     async def prepare(self, user: str) -> None:
         """Make sure that the messages of `user`, who is logging in, will be received.
@@ -166,7 +177,8 @@ class IngestService:
             return
         if self._enforced:
             self._members.traffic.exempt(user, len(message.data))
-        frame = PendingFrame(user, room, message.data, message.reply, time.monotonic())
+        is_first = not self._queue.has_pending(user)
+        frame = PendingFrame(user, room, message.data, message.reply, time.monotonic(), is_first=is_first)
         rejection = self._enqueue(frame)
         if rejection is None:
             self._dispatch()
@@ -234,7 +246,8 @@ class IngestService:
         self._notices[frame.id] = _Notice(frame.reply, timer)
 
     def _send_notice(self, frame: PendingFrame) -> None:
-        self._record_slow_frame()
+        if frame.is_first:
+            self._record_slow_frame()
         self._workers.spawn(self._reply(frame.reply, admission.STILL_PENDING.encode()), "pending notice")
         self._schedule_notice(frame)
 
@@ -301,7 +314,8 @@ class IngestService:
         self._context.hooks.on_frame_stored(frame.size, seconds)
         if self._quota is not None:
             self._quota.count(frame.user, frame.room, frame.size)
-        if seconds > SLOW_SECONDS:
+        self._free_space.count(frame.size)
+        if frame.is_first and seconds > SLOW_SECONDS:
             self._record_slow_frame()
 
     def _record_slow_frame(self) -> None:

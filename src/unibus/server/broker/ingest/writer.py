@@ -45,6 +45,7 @@ class FrameSummary(NamedTuple):
     room: str
     size: int
     received_at: float
+    is_first: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,13 +77,15 @@ class FrameWriter:
         return await self._publish([frame])
 
     async def write_batch(self, frames: Sequence[PendingFrame]) -> Outcome:
-        """Store all of `frames` or none. JetStream refuses a batch that contains a duplicate."""
+        """Write an atomic batch. JetStream refuses the whole batch if it contains a duplicate."""
         with self._loss_detector.writing_batch():
             return await self._publish(frames)
 
     async def _publish(self, frames: Sequence[PendingFrame]) -> Outcome:
         messages = [Publication(frame.subject, frame.data, {"Nats-Msg-Id": frame.id}) for frame in frames]
-        summaries = [FrameSummary(frame.user, frame.room, len(frame.data), frame.received_at) for frame in frames]
+        summaries = [
+            FrameSummary(frame.user, frame.room, len(frame.data), frame.received_at, frame.is_first) for frame in frames
+        ]
         write = _Write(summaries, self._loss_detector.last_sequence, asyncio.get_running_loop().create_future())
         reply = f"{self._inbox}.{next(self._write_ids)}"
         self._unanswered[reply] = write

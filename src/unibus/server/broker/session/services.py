@@ -169,7 +169,9 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.hooks.on_scale, log).start()
 
     connection = await ingest_connections.connect()
-    ingest = IngestService(context, ingest_connections, connection, conns.core, members, consumers, quota)
+    ingest = IngestService(
+        context, ingest_connections, connection, conns.core, members, consumers, quota, lambda: monitor.status
+    )
     scope.on_close(ingest.close)
     scope.tasks.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
     if options.is_standalone:

@@ -20,6 +20,7 @@ from unibus.server.broker.ingest.fair_queue import (
     FairQueue,
     PendingFrame,
 )
+from unibus.server.broker.ingest.group_commit import MIN_BATCH_FRAMES, form_group
 from unibus.server.broker.ingest.overload import OverloadDetector
 
 MIB = 1 << 20
@@ -107,3 +108,9 @@ def test_overload_needs_lasting_slowness_and_ends(slow_seconds: int, now: int, e
     for tenth in range(10 * slow_seconds):
         detector.record_slow_frame(tenth / 10)
     assert detector.is_overloaded(now) == expected
+
+
+def test_user_who_cannot_batch_adds_one_sync_to_a_group() -> None:
+    own = [frame("mallory", b"%d" % number) for number in range(16)]
+    others = [frame(f"user-{number}") for number in range(MIN_BATCH_FRAMES)]
+    assert form_group(own + others, lambda user: user != "mallory") == (others, own[:1], own[1:])

@@ -22,7 +22,6 @@ from unibus.server.services.state.room_index import retention_index_key
 from unibus.server.store.interface import Store
 
 DEFAULT_INTERVAL = 60.0  # seconds
-PAGE_SIZE = 500
 SWEEP_INTERVAL = 3600.0  # seconds
 SWEEP_RETRY_INTERVAL = 15.0
 """Initial delay in seconds before retrying a failed sweep. It doubles after each failure."""
@@ -106,8 +105,11 @@ async def enforce_retention(
         }
         while busy and time.monotonic() < deadline:
             await claims.catch_up()  # an owner may have raised a limit through another node
-            policies = {room: policy async for room, policy in _policies(store) if room in busy}
-            busy = {room for room, policy in policies.items() if await _apply_retention(effects, room, policy, failing)}
+            busy = {
+                room
+                async for room, policy in _policies(store)
+                if room in busy and await _apply_retention(effects, room, policy, failing)
+            }
 
     await run_periodically(apply_policies, "retention sweep failed", interval)
 
@@ -123,11 +125,14 @@ async def expire_blobs(store: Store, blobs: BlobService) -> None:
 
 
 async def _policies(store: Store) -> AsyncIterator[tuple[str, bytes]]:
-    """Yield each room that has a retention limit, and its encoded `RoomRetention`."""
+    """Yield each room that has a retention limit, and its encoded `RoomRetention`.
+
+    Each limit is read just before it is yielded, because an owner may raise it while earlier rooms are being purged.
+    """
     after = ""
-    while page := await store.index_entries(retention_index_key(), after, PAGE_SIZE):
-        for after, policy in page:
-            yield after.removeprefix(retention_index_key()), policy
+    while entries := await store.index_entries(retention_index_key(), after, 1):
+        after, policy = entries[0]
+        yield after.removeprefix(retention_index_key()), policy
 
 
 async def _apply_retention(effects: BrokerEffects, room: str, policy: bytes, failing: set[str]) -> bool:

@@ -22,8 +22,8 @@ from unibus.server.services.interfaces import RevokedAccess
 LIST_TIMEOUT = 10.0
 """Seconds to wait for a listing. Must exceed the four seconds that nats-server waits for unresponsive nodes."""
 STALLED_SECONDS = 10.0
-STALLED_FRAMES = 10_000
-"""A consumer is stalled if it is this far behind the stream's end, and has delivered nothing for `STALLED_SECONDS`."""
+STALLED_FRAMES = 100
+"""A consumer is stalled if this many frames wait for it, and it has delivered nothing for `STALLED_SECONDS`."""
 _MAX_CONCURRENT_DELETES = 64
 _PAGE_OVERLAP = 64
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
@@ -38,7 +38,7 @@ class ConsumerSettings(BaseModel):
 
 
 class ConsumerProgress(BaseModel):
-    """The last sequence that a consumer has delivered or skipped, and when it last delivered a frame."""
+    """The last sequence that a consumer has delivered or started after, and when it last delivered a frame."""
 
     stream_seq: int = 0
     last_active: datetime | None = None
@@ -51,6 +51,8 @@ class ListedConsumer(BaseModel):
     config: ConsumerSettings = ConsumerSettings()
     cluster: dict[str, object] = {}
     delivered: ConsumerProgress = ConsumerProgress()
+    created: datetime | None = None
+    num_pending: int = 0
 
 
 class _ListPage(BaseModel):
@@ -143,10 +145,11 @@ async def list_revoked(conns: SystemConnections, revocations: Collection[Revoked
     return select_revoked(consumers, revocations)
 
 
-def is_stalled(progress: ConsumerProgress, last_sequence: int, now: float) -> bool:
+def is_stalled(consumer: ListedConsumer, now: float) -> bool:
     """Return whether a consumer's reader has stopped reading. `now` is in Unix seconds."""
-    is_idle = progress.last_active is not None and now - progress.last_active.timestamp() > STALLED_SECONDS
-    return is_idle and last_sequence - progress.stream_seq > STALLED_FRAMES
+    active_at = consumer.delivered.last_active or consumer.created
+    is_idle = active_at is not None and now - active_at.timestamp() > STALLED_SECONDS
+    return is_idle and consumer.num_pending >= STALLED_FRAMES
 
 
 def select_orphans(consumers: Iterable[ListedConsumer], live_server_ids: Collection[str]) -> list[str]:

@@ -29,7 +29,6 @@ from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering
 from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.listing import (
-    ConsumerProgress,
     consumer_host,
     is_stalled,
     list_consumer_names,
@@ -161,16 +160,14 @@ class ConsumerManager:
 
     async def _find_lagging(self, room: str, end: int) -> list[registry.Delivery]:
         deliveries = list(self._registry)
-        consumers, _ = await list_consumers(self._conns)
-        last_sequence = (await rooms_stream.fetch_state(self._conns)).last
-        progress_by_token = {consumer.name: consumer.delivered for consumer in consumers}
-
-        def is_lagging(delivery: registry.Delivery) -> bool:
-            progress = progress_by_token.get(delivery.token, ConsumerProgress())  # unlisted while it is being opened
-            is_before_end = delivery.room == room and progress.stream_seq < end
-            return is_before_end or is_stalled(progress, last_sequence, time.time())
-
-        return [delivery for delivery in deliveries if is_lagging(delivery)]
+        consumers, _ = await list_consumers(self._conns)  # a delivery that is still being opened is not listed
+        past_end = {consumer.name for consumer in consumers if consumer.delivered.stream_seq >= end}
+        stalled = {consumer.name for consumer in consumers if is_stalled(consumer, time.time())}
+        return [
+            delivery
+            for delivery in deliveries
+            if delivery.token in stalled or (delivery.room == room and delivery.token not in past_end)
+        ]
 
     def has_pending_revocation(self, user: str) -> bool:
         """Return whether a revoked delivery of `user` may still be active."""

@@ -54,6 +54,8 @@ MAX_OVERDUE_SECONDS = 540
 _SCAN_SECONDS = 1.0
 _PURGE_SECONDS = 1.0
 
+_Limits = tuple[int | None, int | None]  # seconds and bytes
+
 
 class Segment(NamedTuple):
     """A run of a room's frames: its first and last sequence, the number of frames, and their size in bytes."""
@@ -147,6 +149,8 @@ class RetentionEnforcer:
         self._conns = conns
         self._purging = purging
         self._usage: dict[str, RoomUsage] = {}
+        self._latest_limits: dict[str, _Limits] = {}
+        self._active_limits: dict[str, _Limits] = {}  # those of the call that holds the room's lock
         self._oldest: dict[str, float] = {}  # when each room's first frame was stored, at the earliest
         self._erased: dict[str, set[int]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -161,9 +165,11 @@ class RetentionEnforcer:
 
         Returns:
             Whether frames remain to be counted or purged. A call counts and purges for about a second each, so that
-            other rooms get their turn.
+            other rooms get their turn. It purges no further once a later call has brought other limits.
         """
+        self._latest_limits[room] = (max_age, max_bytes)
         async with self._locks.setdefault(room, asyncio.Lock()):
+            self._active_limits[room] = (max_age, max_bytes)
             if self.sender_purger is not None:
                 await self.sender_purger.finish()
             expired = 0 if max_age is None else await self._find_expired(room, max_age, now)
@@ -236,16 +242,22 @@ class RetentionEnforcer:
         return sum([await self._purge_atomically(room, step_end) async for step_end in steps])
 
     async def _purge(self, room: str, end: int) -> bool:
-        """Purge up to the sequence `end`, and return whether there was enough time to finish."""
+        """Purge up to the sequence `end`, and return whether that was finished."""
+
+        def is_wanted() -> bool:
+            return self._active_limits[room] == self._latest_limits[room]
+
         if not end:
             return True
         deadline = time.monotonic() + _PURGE_SECONDS
         purger = self.sender_purger if await self._is_large_store() else None
         step_size = (SENDER_STEP_FRAMES, SENDER_STEP_BYTES) if purger else (PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
         async for step_end in self._plan_steps(room, end, *step_size):
-            if purger is None or not await purger.purge(room, step_end):
+            if purger is not None:
+                await purger.purge(room, step_end, is_wanted)
+            elif is_wanted():
                 await self._purge_atomically(room, step_end)
-            if step_end < end and time.monotonic() >= deadline:
+            if not is_wanted() or (step_end < end and time.monotonic() >= deadline):
                 return False
         return True
 

@@ -12,6 +12,7 @@ Only a standalone node can keep these rules, because no other daemon reads its s
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
@@ -20,7 +21,7 @@ from pydantic import BaseModel, ValidationError
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.files import replace
-from unibus.model.subjects import STREAM
+from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_first_after
 from unibus.server.broker.system_connections import SystemConnections
@@ -29,6 +30,12 @@ PURGE_FILE = "unfinished-purge"
 """The file's name in the data directory."""
 PURGE_TIMEOUT = 60.0
 """Seconds to wait for one purge request."""
+SLOW_REQUEST_SECONDS = 0.5
+MAX_SLOW_SECONDS = 30.0
+"""Once slow requests have taken this long together, the remaining senders are purged at once.
+
+nats-server counts every consumer's backlog after each request, so a member's many deliveries can slow each of them.
+"""
 
 
 class UnfinishedPurge(BaseModel, frozen=True):
@@ -72,20 +79,26 @@ class SenderPurger:
             raise BrokerUnavailableError(
                 f"{self._path} cannot be read: remove it, and start no queue worker in the node's first ten minutes"
             ) from error
-        await self._hide(self.unfinished)
+        state = await rooms_stream.fetch_state(self._conns)
+        if self.unfinished.end > state.numbering.end(state.last):  # an operator has replaced the store
+            await self._forget()
+        else:
+            await self._hide(self.unfinished)
 
-    async def purge(self, room: str, end: int) -> bool:
-        """Purge `room` up to the sequence `end`. Return False, and delete nothing, if the file cannot be written."""
+    async def purge(self, room: str, end: int, is_wanted: Callable[[], bool]) -> None:
+        """Purge `room` up to the sequence `end`, if that `is_wanted` once snapshots and other purges have ended."""
         async with self.paused():
             numbering = (await rooms_stream.fetch_state(self._conns)).numbering
+            if not is_wanted():
+                return
             purge = UnfinishedPurge(room=room, end=numbering.number(end))
             try:
                 await asyncio.to_thread(replace, self._path, purge.model_dump_json().encode())
-            except OSError:
-                return False
-            self.unfinished = purge
-            await self._finish()
-            return True
+            except OSError:  # the disk may be full, and an atomic purge needs no file
+                await self._request_purge(room_messages(room), end)
+            else:
+                self.unfinished = purge
+                await self._finish()
 
     async def finish(self) -> None:
         """Finish the unfinished purge, if there is one."""
@@ -104,15 +117,29 @@ class SenderPurger:
         if (purge := self.unfinished) is None:
             return
         end = await self._hide(purge)
-        js = self._conns.js.with_timeout(PURGE_TIMEOUT)
-        # Asking for the first frame each time skips the senders who have nothing to delete.
-        while (first := await find_first_after(self._conns, purge.room, 0)) and first.sequence <= end:
-            async with self._purging():
-                if not await js.purge(STREAM, first.subject, before=end + 1):
-                    raise BrokerUnavailableError("nats-server did not delete an expired frame: try again")
+        if not await self._purge_senders(purge.room, end):
+            await self._request_purge(room_messages(purge.room), end)
+        await self._forget()
+
+    async def _forget(self) -> None:
         with suppress(OSError):  # repeating a finished purge is harmless
             await asyncio.to_thread(self._path.unlink)
         self.unfinished = None
+
+    async def _purge_senders(self, room: str, end: int) -> bool:
+        """Purge each sender who has a frame up to the sequence `end`. Return False if that fails or is too slow."""
+        slow_seconds = 0.0
+        while (first := await find_first_after(self._conns, room, 0)) and first.sequence <= end:
+            started_at = time.monotonic()
+            if slow_seconds > MAX_SLOW_SECONDS or not await self._request_purge(first.subject, end):
+                return False
+            if (seconds := time.monotonic() - started_at) > SLOW_REQUEST_SECONDS:
+                slow_seconds += seconds
+        return True
+
+    async def _request_purge(self, subject: str, end: int) -> int:
+        async with self._purging():
+            return await self._conns.js.with_timeout(PURGE_TIMEOUT).purge(STREAM, subject, before=end + 1)
 
     async def _hide(self, purge: UnfinishedPurge) -> int:
         """Hide the frames of `purge`, and return its last sequence."""

@@ -13,12 +13,13 @@ from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarnes
 from tests.support.processes import nats_server_pids
 from unibus.model import subjects
 from unibus.server.broker.consumers import listing
-from unibus.server.broker.stream import retention
+from unibus.server.broker.stream import retention, sender_purge
 from unibus.server.broker.stream.retention import MAX_OVERDUE_SECONDS
 from unibus.server.broker.stream.sender_purge import PURGE_FILE
 
 pytestmark = pytest.mark.extended
 
+QUIET_ROOM = "c" * 26
 DAY = 86_400
 CACHE_SECONDS = 12  # until nats-server has dropped the blocks that it wrote
 BLOCK_BYTES = 8 << 20
@@ -93,7 +94,10 @@ async def test_purge_closes_only_the_delivery_that_is_behind(
 ) -> None:
     monkeypatch.setattr(listing, "STALLED_SECONDS", 0)
     monkeypatch.setattr(listing, "STALLED_FRAMES", stalled_frames)
-    async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
+    async with harness.connect(harness.member(ROOM, OTHER_ROOM, QUIET_ROOM)) as connection:
+        quiet = await connection.read(QUIET_ROOM)
+        await connection.publish(QUIET_ROOM)
+        await quiet.next()
         for _ in range(10):
             await connection.publish(room, os.urandom(1_000_000))
         for _ in range(2):
@@ -105,4 +109,34 @@ async def test_purge_closes_only_the_delivery_that_is_behind(
         live = await connection.read(after=None)
 
         await harness.broker.apply_retention(ROOM, None, 1500)
-        assert await listing.list_consumer_names(harness.broker.supervisor.running().conns) == {live.token}
+        assert await listing.list_consumer_names(harness.broker.supervisor.running().conns) == {live.token, quiet.token}
+
+
+@pytest.mark.usefixtures("large_store")
+async def test_slow_purge_ends_with_one_request_for_all_senders(
+    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender_purge, "SLOW_REQUEST_SECONDS", 0)
+    monkeypatch.setattr(sender_purge, "MAX_SLOW_SECONDS", 0)
+    for _ in range(5):
+        async with harness.connect(harness.member(ROOM)) as connection:
+            await connection.publish()
+    requests = await harness.broker.supervisor.running().conns.core.subscribe("$JS.API.STREAM.PURGE.*")
+    await harness.broker.apply_retention(ROOM, None, 1)
+    assert (await harness.broker.messages.state()).messages == 1
+    assert requests.pending_msgs == 2
+
+
+@pytest.mark.usefixtures("large_store")
+async def test_limit_that_is_removed_during_a_backup_deletes_nothing(harness: BrokerHarness) -> None:
+    broker = harness.broker
+    async with harness.connect(harness.member(ROOM)) as connection:
+        for _ in range(3):
+            await connection.publish()
+    purger = broker.supervisor.running().retention.sender_purger
+    assert purger is not None
+    async with asyncio.TaskGroup() as tasks, purger.paused():
+        for max_bytes in (1, None):
+            tasks.create_task(broker.apply_retention(ROOM, None, max_bytes))
+            await asyncio.sleep(0.2)  # lets the call get as far as it can
+    assert (await broker.messages.state()).messages == 3

@@ -159,6 +159,7 @@ def _extend_http_responses() -> None:
         body = parse_object(response.body) if isinstance(response.body, bytes) else None
         if body is not None and not response.prepared and response.content_type.endswith("json"):
             if "broker" in body:
+                body["reason_codes"]["the pins are full"] = "pins-full"
                 body["broker"]["auth"] = AUTH_MODE
                 body["broker"]["replicas"] += [REPLICA | {"state": "compacting"}]
             if request.path == "/v1/audit" and response.status == 403:

@@ -5,7 +5,7 @@ import secrets
 from typing import Any
 
 PREFIX = "x-next-"
-_MAPS = frozenset({"streams", "replicas", "details", "headers", "metadata"})
+_MAPS = frozenset({"streams", "replicas", "details", "headers", "metadata", "reason_codes"})
 """Objects whose keys are data. A new key there is a new entry, not an unknown member."""
 _VALUES: tuple[object, ...] = (None, True, -7, "tëxt", [], [1, "two", None], {"nested": {"list": [{}]}})
 

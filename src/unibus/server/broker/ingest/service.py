@@ -1,7 +1,7 @@
 """Receives the frames and control requests that members publish on this node, and stores the frames in JetStream.
 
-Members' headers and reply subjects never reach the JetStream account. The service keeps no durable state: it replies
-only after JetStream has acknowledged a frame, and a frame that is retried after a crash is deduplicated.
+Members' headers and reply subjects never reach the JetStream account. The service keeps no durable state: it
+acknowledges a frame only after JetStream has, and a frame that is retried after a crash is deduplicated.
 """
 
 import asyncio

@@ -150,8 +150,8 @@ class RetentionEnforcer:
         self._purging = purging
         self._usage: dict[str, RoomUsage] = {}
         self._latest_limits: dict[str, _Limits] = {}
-        self._active_limits: dict[str, _Limits] = {}  # those of the call that holds the room's lock
-        self._oldest: dict[str, float] = {}  # when each room's first frame was stored, at the earliest
+        self._active_limits: dict[str, _Limits] = {}  # the limits of the call that holds the room's lock
+        self._oldest: dict[str, float] = {}  # by room, the Unix time of the first frame when it was last looked up
         self._erased: dict[str, set[int]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
@@ -164,8 +164,9 @@ class RetentionEnforcer:
         """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
 
         Returns:
-            Whether frames remain to be counted or purged. A call counts and purges for about a second each, so that
-            other rooms get their turn. It purges no further once a later call has brought other limits.
+            Whether frames remain to be counted or purged. A call starts no further step after about a second, so that
+            other rooms get their turn, although one step by sender can take a minute. A call also stops purging when a
+            later call brings different limits.
         """
         self._latest_limits[room] = (max_age, max_bytes)
         async with self._locks.setdefault(room, asyncio.Lock()):

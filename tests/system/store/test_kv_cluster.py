@@ -69,6 +69,21 @@ async def keep_appending(store: KvStore, label: str, stop: asyncio.Event) -> lis
     return acknowledged
 
 
+async def read_log_after_outage(store: KvStore) -> list[Entry]:
+    """Return all acknowledged entries, retrying while the cluster has no leader.
+
+    A resumed nats-server can confirm the old leader's writes and then start an election, because its election timer
+    has expired. A store that is current again can therefore still lose its leader.
+    """
+    async with asyncio.timeout(TIMEOUT):
+        while True:
+            try:
+                await store.sync()
+                return await store.entries("log", 0, 100_000)
+            except StorageUnavailableError:
+                await asyncio.sleep(0.02)
+
+
 async def test_racing_appends_have_one_winner(stores: list[KvStore]) -> None:
     for position in range(1, 11):
         outcomes = await asyncio.gather(
@@ -144,10 +159,7 @@ async def test_acknowledged_writes_survive_leader_loss(
         await stores[servers.index(victim)].wait_current()
     stop.set()
     acknowledged = await asyncio.gather(*writers)
-    logs = []
-    for store in stores:
-        await store.sync()
-        logs.append(await store.entries("log", 0, 100_000))
+    logs = [await read_log_after_outage(store) for store in stores]
     assert logs[0] == logs[1] == logs[2]
     assert [entry.position for entry in logs[0]] == [*range(1, len(logs[0]) + 1)]
     for server, values in zip(servers, acknowledged, strict=True):
@@ -180,8 +192,8 @@ async def test_requests_fail_without_quorum(servers: list[JetStreamServer], buck
                 server.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT):
             await store.wait_current()
-        await store.sync()
-        assert (await store.entries("log", 0, 1)) == [Entry(1, b"v")]
+        entries = await read_log_after_outage(store)
+        assert entries[0] == Entry(1, b"v")
 
 
 async def last_sequence(server: JetStreamServer, bucket: str) -> int:

@@ -1,6 +1,7 @@
 """An external nats-server: preflight checks, status, outages and restarts."""
 
 import asyncio
+import json
 import os
 import signal
 import socket
@@ -23,10 +24,10 @@ from tests.support.broker.harness import (
     BrokerHarness,
     LogRecorder,
     Member,
-    MemberConnection,
     TablePolicy,
     build_broker,
     can_connect,
+    connect_options,
     login_of,
     try_login,
 )
@@ -366,10 +367,15 @@ async def test_static_user_in_member_account_is_disconnected(tmp_path: Path) -> 
     async with nats_server(home, modified_config(home, keys, add)) as server:
         broker = create_broker(tmp_path, server, keys, policy, log)
         await broker.start()
-        connection = MemberConnection(intruder)
+        # The daemon can close the connection before a NATS client has finished its handshake, so use a raw socket.
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
         try:
-            await connection.open(server.port, None)
-            await asyncio.wait_for(connection.closed.wait(), TIMEOUT)
+            async with asyncio.timeout(TIMEOUT):
+                info = json.loads((await reader.readline()).removeprefix(b"INFO "))
+                options = connect_options(intruder, info["nonce"])
+                writer.write(f"CONNECT {json.dumps(options)}\r\n".encode())
+                received_until_closed = await reader.read()
+            assert b"-ERR" not in received_until_closed  # nats-server itself accepted the login
         finally:
-            await connection.client.close()
+            writer.close()
             await broker.stop()

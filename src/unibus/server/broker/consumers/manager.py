@@ -170,6 +170,11 @@ class ConsumerManager:
         """Return the last sequence of `room` that `hide_frames` has hidden, or 0."""
         return self._hidden_until.get(room, 0)
 
+    async def count_lagging(self) -> int:
+        """Return the number of consumers, in all rooms, that have frames left to deliver."""
+        consumers, _ = await list_consumers(self._conns)
+        return sum(consumer.num_pending > 0 for consumer in consumers)
+
     async def _find_lagging(self, room: str, end: int) -> list[registry.Delivery]:
         deliveries = list(self._registry)
         consumers, _ = await list_consumers(self._conns)  # a delivery that is still being opened is not listed

@@ -250,7 +250,9 @@ async def _start_retention(
     purging = context.loss_detector.purging
     if not context.options.is_standalone:
         return RetentionEnforcer(conns, purging)
-    sender_purger = SenderPurger(conns, context.options.data_dir, purging, consumers.hide_frames)
+    sender_purger = SenderPurger(
+        conns, context.options.data_dir, purging, consumers.hide_frames, consumers.count_lagging
+    )
     await sender_purger.start()
     return RetentionEnforcer(conns, purging, sender_purger)
 

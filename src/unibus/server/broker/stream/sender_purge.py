@@ -32,9 +32,12 @@ PURGE_TIMEOUT = 60.0
 """Seconds to wait for one purge request."""
 SLOW_REQUEST_SECONDS = 0.5
 MAX_SLOW_SECONDS = 30.0
-"""Once slow requests have taken this long together, the remaining senders are purged at once.
+"""Whenever slow requests have taken this long together, the purge counts the lagging readers."""
+MAX_LAGGING_READERS = 10
+"""With more lagging readers than this, a slow purge deletes the remaining senders' frames at once.
 
-nats-server counts every consumer's backlog after each request, so a member's many deliveries can slow each of them.
+nats-server counts every consumer's backlog after each request, so a member's many deliveries can slow each request.
+With few lagging readers, the machine itself is slow, and reading the whole room would only stall the senders.
 """
 
 
@@ -53,6 +56,7 @@ class SenderPurger:
         data_dir: The directory of `PURGE_FILE`.
         purging: Wraps each deletion, so that it does not count as a loss.
         hide_frames: Keeps all readers from a room's frames up to a sequence.
+        count_lagging: Returns the number of consumers that have a backlog.
     """
 
     def __init__(
@@ -61,11 +65,13 @@ class SenderPurger:
         data_dir: Path,
         purging: Callable[[], AbstractAsyncContextManager[None]],
         hide_frames: Callable[[str, int], Awaitable[None]],
+        count_lagging: Callable[[], Awaitable[int]],
     ) -> None:
         self._conns = conns
         self._path = data_dir / PURGE_FILE
         self._purging = purging
         self._hide_frames = hide_frames
+        self._count_lagging = count_lagging
         self._lock = asyncio.Lock()
         self.unfinished: UnfinishedPurge | None = None
 
@@ -127,11 +133,19 @@ class SenderPurger:
         self.unfinished = None
 
     async def _purge_senders(self, room: str, end: int) -> bool:
-        """Purge each sender who has a frame up to the sequence `end`. Return False if that fails or is too slow."""
+        """Purge each sender who has a frame up to the sequence `end`.
+
+        Returns:
+            False if a request deletes nothing, or if lagging readers make the requests too slow.
+        """
         slow_seconds = 0.0
         while (first := await find_first_after(self._conns, room, 0)) and first.sequence <= end:
+            if slow_seconds > MAX_SLOW_SECONDS:
+                if await self._count_lagging() > MAX_LAGGING_READERS:
+                    return False
+                slow_seconds = 0.0
             started_at = time.monotonic()
-            if slow_seconds > MAX_SLOW_SECONDS or not await self._request_purge(first.subject, end):
+            if not await self._request_purge(first.subject, end):
                 return False
             if (seconds := time.monotonic() - started_at) > SLOW_REQUEST_SECONDS:
                 slow_seconds += seconds

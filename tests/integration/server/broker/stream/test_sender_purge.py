@@ -29,6 +29,13 @@ async def fill_block(senders: list[MemberConnection]) -> None:
             await sender.publish(ROOM, os.urandom(8) + bytes(1_000_000))
 
 
+async def open_lagging_delivery(connection: MemberConnection, room: str) -> None:
+    token = secrets.token_urlsafe(16)
+    without_flow_control = await connection.client.subscribe(subjects.delivery(connection.member.user, token))
+    await connection.request_delivery({"room": room, "token": token, "after": 0})
+    await without_flow_control.next_msg(TIMEOUT)
+
+
 async def test_pass_reads_in_proportion_to_what_expires(
     harness: BrokerHarness, clock: SettableClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -94,10 +101,7 @@ async def test_purge_closes_only_the_delivery_that_is_behind(
             await connection.publish(room, os.urandom(1_000_000))
         for _ in range(2):
             await connection.publish(ROOM, os.urandom(1000))
-        token = secrets.token_urlsafe(16)
-        without_flow_control = await connection.client.subscribe(subjects.delivery(connection.member.user, token))
-        await connection.request_delivery({"room": room, "token": token, "after": 0})
-        await without_flow_control.next_msg(TIMEOUT)
+        await open_lagging_delivery(connection, room)
         live = await connection.read(after=None)
 
         await harness.broker.apply_retention(ROOM, None, 1500)
@@ -105,18 +109,27 @@ async def test_purge_closes_only_the_delivery_that_is_behind(
 
 
 @pytest.mark.usefixtures("large_store")
-async def test_slow_purge_ends_with_one_request_for_all_senders(
-    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("lagging_readers", "expected_requests"), [(1, 4), (2, 2)], ids=["by sender", "all at once"])
+async def test_slow_purge_ends_with_one_request_only_if_many_readers_lag(
+    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch, lagging_readers: int, expected_requests: int
 ) -> None:
+    monkeypatch.setattr(sender_purge, "MAX_LAGGING_READERS", 1)
     monkeypatch.setattr(sender_purge, "SLOW_REQUEST_SECONDS", 0)
     monkeypatch.setattr(sender_purge, "MAX_SLOW_SECONDS", 0)
     for _ in range(5):
         async with harness.connect(harness.member(ROOM)) as connection:
             await connection.publish()
     requests = await harness.broker.supervisor.running().conns.core.subscribe("$JS.API.STREAM.PURGE.*")
-    await harness.broker.apply_retention(ROOM, None, 1)
-    assert (await harness.broker.messages.state()).messages == 1
-    assert requests.pending_msgs == 2
+    backlog = 10
+    async with harness.connect(harness.member(OTHER_ROOM)) as connection:
+        for _ in range(backlog):
+            await connection.publish(OTHER_ROOM, os.urandom(1_000_000))
+        for _ in range(lagging_readers):
+            await open_lagging_delivery(connection, OTHER_ROOM)
+        await connection.read(OTHER_ROOM, after=None)  # a reader without a backlog does not count
+        await harness.broker.apply_retention(ROOM, None, 1)
+    assert (await harness.broker.messages.state()).messages == backlog + 1
+    assert requests.pending_msgs == expected_requests
 
 
 @pytest.mark.usefixtures("large_store")

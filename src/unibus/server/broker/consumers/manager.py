@@ -158,7 +158,7 @@ class ConsumerManager:
             BrokerUnavailableError: A reader may still receive those frames.
         """
         self._hidden_until[room] = max(end, self.hidden_until(room))
-        for delivery in await self._find_lagging(room, end):
+        for delivery in await self._find_deliveries_to_close(room, end):
             if delivery in self._registry:
                 self._registry.remove(delivery.token)
                 await self._delete(delivery, revoked=False)
@@ -175,7 +175,7 @@ class ConsumerManager:
         consumers, _ = await list_consumers(self._conns)
         return sum(consumer.num_pending > 0 for consumer in consumers)
 
-    async def _find_lagging(self, room: str, end: int) -> list[registry.Delivery]:
+    async def _find_deliveries_to_close(self, room: str, end: int) -> list[registry.Delivery]:
         deliveries = list(self._registry)
         consumers, _ = await list_consumers(self._conns)  # a delivery that is still being opened is not listed
         past_end = {consumer.name for consumer in consumers if consumer.delivered.stream_seq >= end}

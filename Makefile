@@ -18,7 +18,8 @@ PYTEST_IN_CI = SSL_CERT_FILE=/dev/null $(BIN)/python -m pytest --dist worksteal
 
 .DEFAULT_GOAL := help
 .PHONY: help install demo run check docs site bench lock release-check freeze clean
-.PHONY: test test-system test-slow test-stress test-deploy test-desktop test-container test-versions test-compat test-long chaos
+.PHONY: test test-integration test-system test-slow test-stress test-deploy test-desktop test-container test-versions
+.PHONY: test-compat test-long chaos
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
@@ -61,13 +62,16 @@ demo: $(RUNTIME) ## open the web interface on temporary sample data
 run: $(RUNTIME) ## run a node, unibus-membershipd, in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
-test: $(TEST_TOOLS) ## unit tests, the main integration tests and a story for each feature; needs only Python and make
+test: $(TEST_TOOLS) ## unit tests, a story for each feature, and attacks; needs only Python and make
 	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3
 
-test-system: $(STAMP) ## clusters, other clients, system tools and longer integration tests; needs root, Debian packages and micromamba
+test-integration: $(STAMP) ## all the integration tests that need no root
+	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "not root and not long" tests/integration
+
+test-system: $(STAMP) ## the other integration tests, clusters, other clients and system tools; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)
 	@tests/install-clients
-	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "(system or extended) and not long"
+	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "system and not long"
 
 test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data, and the real coding agents; too long for CI
 	@tests/install-packages $(PACKAGES)
@@ -75,7 +79,7 @@ test-slow: $(STAMP) ## tests that wait for elections, timeouts or large data, an
 	@tests/install-packages tests/system/agents/debian-packages.txt
 	@tests/install-clients
 	@tests/system/agents/install
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m "slow or agents"
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m slow
 
 test-stress: $(STAMP) ## kill and pause nats-server under load, and transfer 2 GiB with little memory; needs 4 GiB of disk
 	$(BIN)/python -m pytest -m "faults or large"
@@ -97,8 +101,9 @@ test-container: $(STAMP) ## build the image, and run it with and without Docker;
 	$(BIN)/python -m pytest -m container tests/system/platforms/test_container.py
 	tests/system/platforms/with-docker $(BIN)/python -m pytest -m container tests/system/platforms/test_docker.py tests/system/platforms/test_image.py
 
-test-versions: $(RUNTIME) ## the quick tests with the lowest and the newest allowed dependencies; ARGS go to pytest
-	@PYTHON=$(BIN)/python tests/run-versions -m "not system and not long" $(or $(ARGS),-n 4 --dist worksteal)
+test-versions: ARGS := -n 4 --dist worksteal $(addprefix tests/,unit vectors frozen stories integration system/cluster/test_three_nodes.py)
+test-versions: $(RUNTIME) ## the tests that need no root, with the lowest and the newest allowed dependencies; ARGS go to pytest
+	@PYTHON=$(BIN)/python tests/run-versions -m "not root and not long" $(ARGS)
 
 test-compat: $(STAMP) ## run the previous and the oldest release against this one; needs root and a full git clone
 	@tests/install-packages $(HOST_PACKAGES)

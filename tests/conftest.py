@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import deadlines
+from tests.support.hypothesis_examples import count_examples
 from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
 pytest_plugins = ["pytester", "tests.support.ownership", "tests.support.selection"]
@@ -20,7 +21,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 
 # By default Hypothesis fails an example that takes 200 ms, which can happen to any of them on a busy machine.
-settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "untimed", max_examples=count_examples(100), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("untimed")
 
 

@@ -5,8 +5,6 @@ import pytest
 from tests.support.paths import ROOT
 from tests.support.processes import all_exited
 
-pytestmark = pytest.mark.extended
-
 LEAKING_TESTS = """
 import gc, os, socket
 from tests.support import forkserver
@@ -53,8 +51,27 @@ def test_bare_pytest_selects_the_quick_suite(pytester: pytest.Pytester, monkeypa
     listing = str(pytester.runpytest_subprocess("--collect-only", "-q").stdout)
 
     assert "tests/stories/test_demo.py::" in listing
-    assert "tests/integration/test_harness.py::" not in listing
-    assert listing.count("tests/system/") == 1  # the smoke test
+    assert "tests/integration/e2e/attacks/test_replayed_frames.py::" in listing
+    assert listing.count("tests/integration/") == listing.count("tests/integration/e2e/attacks/")
+    assert "tests/system/" not in listing
+
+
+@pytest.mark.parametrize(
+    ("marks", "path"),
+    [
+        ("system and not long", "tests/integration/test_harness.py"),
+        ("long", "tests/system/chaos"),
+    ],
+)
+def test_folder_or_mark_chooses_the_suite(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, marks: str, path: str
+) -> None:
+    monkeypatch.chdir(ROOT)
+
+    result = pytester.runpytest_subprocess("--collect-only", "-q", "-m", marks, path)
+
+    assert result.ret == pytest.ExitCode.OK
+    assert "deselected" not in str(result.stdout)
 
 
 def test_named_test_is_selected_whatever_its_marks(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""A pytest plugin that chooses the tests to run when the command line has no `-m`.
+"""A pytest plugin that assigns each test to a suite, and chooses the tests when the command line has no `-m`.
 
 pytest                      the quick suite, as in `make test`
 pytest FOLDER, -k WORD      every match that CI runs
@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-LONG_MARKS = ("slow", "large", "deploy", "chaos", "faults", "desktop", "container", "release", "agents")
-QUICK = "not system and not extended and not long"
 _TESTS = Path(__file__).parents[1]
-_SYSTEM = _TESTS / "system"
+QUICK_FOLDERS = [_TESTS / name for name in ("unit", "vectors", "frozen", "stories", "integration/e2e/attacks")]
+FOLDER_MARKS = {_TESTS / "system/chaos": pytest.mark.long, _TESTS / "system/agents": pytest.mark.slow}
+LONG_MARKS = {"slow", "large", "deploy", "faults", "desktop", "container", "release"}
+QUICK = "not system and not long"
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -26,19 +27,26 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Keep the quick suite from importing system tests, which are slow to import and need more packages."""
-    if config.option.markexpr != QUICK or not collection_path.is_relative_to(_SYSTEM):
+    """Keep the quick suite from importing the other folders, which is slow and needs more packages."""
+    if config.option.markexpr != QUICK:
         return None
-    files = collection_path.rglob("test_*.py") if collection_path.is_dir() else [collection_path]
-    return None if any(b"mark.smoke" in file.read_bytes() for file in files) else True
+    contains_quick_folder = any(folder.is_relative_to(collection_path) for folder in QUICK_FOLDERS)
+    if contains_quick_folder or _is_in_quick_folder(collection_path):
+        return None
+    return True
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Add the marks that follow from a test's folder and from its other marks."""
     for item in items:
-        marks = {mark.name for mark in item.iter_markers()}
-        if item.nodeid.startswith("tests/system/") and "smoke" not in marks:
+        if not _is_in_quick_folder(item.path):
             item.add_marker(pytest.mark.system)
-        if marks.intersection(LONG_MARKS):
+        if item.path.parent in FOLDER_MARKS:
+            item.add_marker(FOLDER_MARKS[item.path.parent])
+        if any(mark.name in LONG_MARKS for mark in item.iter_markers()):
             item.add_marker(pytest.mark.long)
+
+
+def _is_in_quick_folder(path: Path) -> bool:
+    return any(path.is_relative_to(folder) for folder in QUICK_FOLDERS)

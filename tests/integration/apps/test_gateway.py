@@ -67,7 +67,6 @@ async def read_event(response: aiohttp.ClientResponse) -> Any:
     return None
 
 
-@pytest.mark.extended
 async def test_hostile_headers_do_not_stop_a_subscriber(gateway: Gateway, ops: Room) -> None:
     start = await ops.send("start")
     await ops.send("link", headers={"click": "//a][@", "attach": "//a][@"})
@@ -81,7 +80,6 @@ async def test_hostile_headers_do_not_stop_a_subscriber(gateway: Gateway, ops: R
     assert max(map(len, lines)) < 64 * 1024  # where ntfy's command line stops
 
 
-@pytest.mark.extended
 async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSession, ops: Room) -> None:
     link = "https://a.example/" + "a" * 5000
     async with http.post("/ops", data="long link", headers={"Click": link}) as response:
@@ -90,7 +88,6 @@ async def test_a_long_link_does_not_overflow_the_response(http: aiohttp.ClientSe
 
 
 @pytest.mark.parametrize("tls", [False, True])
-@pytest.mark.system
 async def test_idle_connections_are_evicted_but_subscribers_are_not(
     app_bus: AppBus, gateway: Gateway, tmp_path: Path, tls: bool
 ) -> None:
@@ -191,7 +188,6 @@ async def test_every_route_takes_the_same_options(http: aiohttp.ClientSession, o
         assert stored == tuple(options.values()), path
 
 
-@pytest.mark.extended
 async def test_a_sequence_id_without_a_status_is_always_news(http: aiohttp.ClientSession, ops: Room) -> None:
     async def is_news(**headers: str) -> bool:
         await post(http, "/ops/door", data="open", headers=headers)
@@ -215,7 +211,6 @@ async def test_long_alert_group_is_attached_whole(http: aiohttp.ClientSession, o
     assert len({message.text for message in await ops.history(2)}) == 2
 
 
-@pytest.mark.extended
 async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
     labels = {"alertname": "Down", "severity": "critical"} | {f"label{n}": "x" * 40 for n in range(20)}
     alerts = [{"status": "firing", "labels": labels | {"host": str(number)}} for number in range(4500)]
@@ -226,7 +221,6 @@ async def test_huge_alert_group_is_summarized(gateway: Gateway, app_bus: AppBus,
     assert (await ops.history(1))[0].text.startswith("count: 4500\nseverity=critical\n")
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     async def open_alerts() -> list[tuple[str | None, str]]:
@@ -256,7 +250,6 @@ async def test_only_its_own_token_changes_a_series(http: aiohttp.ClientSession, 
         assert (await post(http, "/ops/job?p=2", data="x", headers=key | {"Status": status}))[0] == expected_status
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_the_stream_keeps_series_apart(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
     phone = bearer(app_bus.add_token("subscriber", "--read=ops", "--write=ops"))
@@ -317,7 +310,6 @@ async def test_an_unusable_part_is_named_and_the_rest_delivered(http: aiohttp.Cl
         assert (status, message.text, message.headers.get("priority")) == (200, text, "5"), path
 
 
-@pytest.mark.extended
 async def test_refusals_are_counted_and_logged(
     app_bus: AppBus, gateway: Gateway, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -354,7 +346,6 @@ async def test_gotify(gateway: Gateway, app_bus: AppBus, ops: Room) -> None:
         assert (await post(http, "/private/message", json=fields))[0] == 403
 
 
-@pytest.mark.system
 async def test_rate_limits_spare_other_tokens(app_bus: AppBus, gateway: Gateway) -> None:
     with run_gateway(app_bus.app, "--rate", "0.2") as url:
         async with aiohttp.ClientSession(url) as http:
@@ -414,7 +405,6 @@ async def test_rejected_requests_say_why_and_store_nothing(
     assert (await ops.history(1), await ops.blobs()) == before
 
 
-@pytest.mark.extended
 async def test_advised_commands_do_what_the_gateway_cannot(
     http: aiohttp.ClientSession, gateway: Gateway, app_bus: AppBus, ops: Room
 ) -> None:
@@ -497,7 +487,6 @@ async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: A
         assert ([m.text for m in await original.history()], await impostor.history()) == (["first"], [])
 
 
-@pytest.mark.extended
 async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: Gateway, tmp_path: Path) -> None:
     authority = LocalCA(tmp_path)
     certificate, key = authority.server()
@@ -511,7 +500,6 @@ async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: 
             await response.read()
 
 
-@pytest.mark.system
 async def test_outage_is_a_503_at_startup_and_later(tmp_path: Path) -> None:
     async with run_bus(tmp_path / "data", process=True) as node:
         bus = await populate(node.url, node.data_dir, tmp_path)

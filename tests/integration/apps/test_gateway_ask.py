@@ -92,7 +92,6 @@ async def test_outcomes(app_bus: AppBus, story: Story) -> None:
         assert await expiring == (410, "expired")
 
 
-@pytest.mark.extended
 async def test_block_and_reason(app_bus: AppBus, story: Story) -> None:
     body = "Apply?\n" + "+line\n" * 200
     async with serve_gateway(app_bus, story.token) as http:
@@ -137,7 +136,6 @@ async def test_invalid_requests_ask_nothing(app_bus: AppBus, story: Story) -> No
     assert await story.room.history() == []
 
 
-@pytest.mark.extended
 async def test_continuing_after_a_restart(app_bus: AppBus, story: Story) -> None:
     token, other = story.add_token(LONG_NAME + "1"), story.add_token(LONG_NAME + "2")
     key = {"Idempotency-Key": "run 7"}
@@ -273,7 +271,7 @@ async def test_subscriber_that_answers_itself_is_cut_off(app_bus: AppBus, story:
             assert (await post(http, "/ops", "hi", reply_to=event["message_id"]))[0] == status
 
 
-@pytest.mark.system
+@pytest.mark.root
 async def test_javascript_bot_resumes(app_bus: AppBus, story: Story) -> None:
     token, connections = story.add_token("bot", read={"ops": story.room.id}), list[asyncio.StreamWriter]()
     replies = (message async for message in story.messages if message.reply_to)
@@ -307,7 +305,7 @@ async def test_javascript_bot_resumes(app_bus: AppBus, story: Story) -> None:
             await bot.wait()
 
 
-@pytest.mark.system
+@pytest.mark.root
 @pytest.mark.parametrize("proxy", ["caddy", "nginx"])
 async def test_behind_a_proxy(app_bus: AppBus, story: Story, tmp_path: Path, proxy: str) -> None:
     key = {"Idempotency-Key": "run 8"}

@@ -239,7 +239,6 @@ async def test_a_flapping_check_reports_its_final_state(
     assert is_down != ends_well
 
 
-@pytest.mark.extended
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("secret", ["ping URL", "token"])
 async def test_one_source_cannot_fill_the_smallest_store(tmp_path: Path, secret: str) -> None:

@@ -126,7 +126,6 @@ async def test_publishing_counts_and_resolves_nothing(app_bus: AppBus) -> None:
         await source.gateway.revoke(source.name)
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_a_dead_gateway_is_overdue_in_its_own_room_only(
     app_bus: AppBus, ops: Room, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -129,7 +129,6 @@ async def test_a_malformed_form_is_not_copied_to_the_log(app_bus: AppBus, recwar
     assert not [warning for warning in recwarn if "filler" in str(warning.message)]
 
 
-@pytest.mark.system
 async def test_a_full_quota_asks_senders_to_retry(tmp_path: Path) -> None:
     flags = "--nats-max-store=64M", "--blob-quota-per-user=1M"
     async with run_bus(tmp_path / "data", *flags, process=True) as node:

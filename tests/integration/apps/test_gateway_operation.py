@@ -96,7 +96,6 @@ async def test_token_stops_while_its_user_is_locked(app_bus: AppBus) -> None:
             assert "who is locked" in await (await http.get("/ops/auth")).text()
 
 
-@pytest.mark.system
 async def test_health_gives_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -140,7 +139,6 @@ async def test_health_gives_the_reason(
 
 
 @pytest.mark.parametrize("tls", [False, True])
-@pytest.mark.system
 async def test_sighup_reloads_the_certificate(app_bus: AppBus, tmp_path: Path, tls: bool) -> None:
     async def reload(expected: str) -> None:
         assert process.stderr is not None

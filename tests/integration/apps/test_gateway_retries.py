@@ -55,7 +55,6 @@ async def texts_since_connected(room: Room) -> list[str]:
     return texts[: texts.index("connected")][::-1]
 
 
-@pytest.mark.extended
 async def test_failed_request_is_withdrawn(app_bus: AppBus, token: str, ops: Room) -> None:
     async with open_link(app_bus, token) as link:
         await link.proxy.set_state(ProxyState.DISCONNECTED)
@@ -65,7 +64,6 @@ async def test_failed_request_is_withdrawn(app_bus: AppBus, token: str, ops: Roo
     assert (set(statuses), await texts_since_connected(ops)) == ({503}, ["retried"])
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("action", ["drop", "drop-ack"])
 @pytest.mark.parametrize("send_timeout", [60, 1], ids=["client keeps trying", "client gives up"])
 async def test_retries_of_an_unknown_outcome_are_merged(
@@ -82,7 +80,6 @@ async def test_retries_of_an_unknown_outcome_are_merged(
     assert await texts_since_connected(ops) == ["alert", "alert"]
 
 
-@pytest.mark.system
 async def test_same_failure_after_a_recovery_is_no_retry(app_bus: AppBus, token: str, ops: Room) -> None:
     firing = {"Sequence-Id": "site", "Status": "firing"}
     async with open_link(app_bus, token) as link:
@@ -96,7 +93,6 @@ async def test_same_failure_after_a_recovery_is_no_retry(app_bus: AppBus, token:
         await link.retry("up", headers=firing | {"Status": "resolved"})
 
 
-@pytest.mark.system
 async def test_retry_after_the_sender_hangs_up_reuses_its_file(app_bus: AppBus, token: str, ops: Room) -> None:
     blobs = len(await ops.blobs())
     async with open_link(app_bus, token) as link:

@@ -51,7 +51,6 @@ async def poll_texts(phone: aiohttp.ClientSession, topics: str, query: str = "")
     return [event["message"] for event in await poll(phone, topics, query)]
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_message_from_a_revoked_device_is_marked(
     app_bus: AppBus, phone: aiohttp.ClientSession, rooms: list[Room]
@@ -96,7 +95,6 @@ async def test_android_app(phone: aiohttp.ClientSession, rooms: list[Room]) -> N
     assert streamed[1] == received[2]
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     """A client resumes all topics from its last id, so an overtaken message would be lost."""
@@ -113,7 +111,6 @@ async def test_topics_are_merged_in_order(phone: aiohttp.ClientSession, rooms: l
     assert [event["id"] for event in await poll(phone, topics, f"since={ids[30]}")] == ids[31:]
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     room, numbers = rooms[0], [str(number) for number in range(120)]
@@ -139,7 +136,6 @@ async def test_since_and_filters(phone: aiohttp.ClientSession, rooms: list[Room]
         assert await response.text() == "alert\n"
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_long_message_links_to_its_text(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     await rooms[0].send("é" * 100_000)
@@ -161,7 +157,6 @@ async def test_keepalives_until_revocation(app_bus: AppBus, monkeypatch: pytest.
         assert socket.close_code == aiohttp.WSCloseCode.POLICY_VIOLATION
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, rooms: list[Room]) -> None:
     path = f"/{rooms[0].name},{rooms[1].name}/json"
@@ -171,7 +166,6 @@ async def test_open_subscriptions_are_limited(phone: aiohttp.ClientSession, room
         response.close()
 
 
-@pytest.mark.system
 async def test_subscribers_get_alerts_after_a_disk_snapshot(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     async with run_bus(data_dir, process=True) as node, aiohttp.ClientSession() as session:

@@ -138,7 +138,6 @@ async def open_agent(bus: AppBus, **options: Any) -> AsyncIterator[Agent]:
             yield agent
 
 
-@pytest.mark.extended
 async def test_waits_continue_after_a_restart(app_bus: AppBus) -> None:
     async def wait(agent: Agent, room: str | None = None) -> tuple[str, str]:
         page = await agent.call("wait_for_message", room=room, timeout=10)
@@ -171,7 +170,6 @@ async def test_waits_continue_after_a_restart(app_bus: AppBus) -> None:
             assert [(await wait(agent))[1] for _ in range(2)] == ["while stopped", "my turn"]
 
 
-@pytest.mark.extended
 async def test_two_servers_with_one_identity_get_every_message(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as first, start_agent(app_bus, first.room) as second:
         await first.room.send("hello")
@@ -204,7 +202,6 @@ async def test_markdown_and_alerts(app_bus: AppBus) -> None:
         assert [message.source for message in (text, *alerts)] == [None, "mcp", "mcp"]  # a script's series has none
 
 
-@pytest.mark.system
 async def test_recipe_wakes_an_agent(app_bus: AppBus, tmp_path: Path) -> None:
     guide = (ROOT / "docs/how-to/coding-agents.md").read_text()
     (line,) = re.findall(r"^unibus --profile agent (work .*)", guide, re.MULTILINE)
@@ -302,7 +299,6 @@ async def test_read_only_server_cannot_send(app_bus: AppBus) -> None:
 
 
 @pytest.mark.parametrize("line", ["compiling\n", "\x01\U0001f600\u8a9e" * 3], ids=["ascii", "expanding"])
-@pytest.mark.extended
 async def test_long_messages_are_cut_and_can_be_read_in_full(app_bus: AppBus, line: str) -> None:
     async with open_agent(app_bus) as agent:
         text, headers = line * 3000, {"log": "x" * 15_000, "title": "build"}
@@ -345,7 +341,6 @@ async def test_invisible_characters_are_escaped(app_bus: AppBus) -> None:
             assert await agent.read_all(tool, position=position) == shown
 
 
-@pytest.mark.extended
 async def test_attachments(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_agent(app_bus) as agent:
 
@@ -380,7 +375,6 @@ async def test_decline_reason_is_data_from_its_sender(app_bus: AppBus) -> None:
         )
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path: Path) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada) as ada:
@@ -392,7 +386,6 @@ async def test_message_from_a_revoked_device_is_marked(app_bus: AppBus, tmp_path
         assert [message["revoked"] for message in (await agent.call("read_history"))["messages"]] == [True, False]
 
 
-@pytest.mark.extended
 async def test_topic_has_its_author(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent:
         await agent.room.set_topic("releases")
@@ -413,7 +406,6 @@ def test_large_rooms_are_listed_in_pages() -> None:
     assert [handle for page in pages for room in page.rooms for handle in room.members] == [*members, *members]
 
 
-@pytest.mark.extended
 async def test_waits_send_progress(app_bus: AppBus, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps.mcp.server.PROGRESS_INTERVAL", 0.05)
     reports = asyncio.Queue[float]()
@@ -429,7 +421,6 @@ async def test_waits_send_progress(app_bus: AppBus, monkeypatch: pytest.MonkeyPa
         assert (await call).structured_content["messages"][0]["text"] == "done"
 
 
-@pytest.mark.extended
 async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus, max_bot_depth=7) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)
@@ -448,7 +439,6 @@ async def test_chain_of_replies_with_a_bot_is_cut_off(app_bus: AppBus) -> None:
         assert (notice.handle, bool(BotChains(1000).explain_cutoff(notice))) == ("app", True)
 
 
-@pytest.mark.extended
 async def test_chain_without_reply_to_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)
@@ -465,7 +455,6 @@ async def test_chain_without_reply_to_is_cut_off(app_bus: AppBus) -> None:
         assert own == [(2, False), (4, False), (1000, True), (1, False)]
 
 
-@pytest.mark.extended
 async def test_chain_that_branches_is_cut_off(app_bus: AppBus) -> None:
     async with open_agent(app_bus) as agent, connect(app_bus.url, app_bus.ada, bot=True) as bot:
         room = await bot.room(agent.room.id)

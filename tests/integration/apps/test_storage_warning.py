@@ -5,8 +5,6 @@ import io
 import os
 from pathlib import Path
 
-import pytest
-
 from tests.support.bus import run_bus
 from tests.support.clients import TIMEOUT
 from tests.support.gateway import populate
@@ -46,7 +44,6 @@ async def test_the_warning_names_the_largest_room(tmp_path: Path) -> None:
             await wait_for_problems(ada, 0)
 
 
-@pytest.mark.extended
 async def test_one_warning_that_blames_no_namesake(tmp_path: Path) -> None:
     async with (
         run_bus(tmp_path / "data", "--blob-quota-per-user=1M", users=["ada", "bob"], process=True) as bus,

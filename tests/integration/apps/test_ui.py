@@ -148,7 +148,7 @@ async def test_preferences_persist_and_revocation_shows(http: ClientSession, bus
         assert "rooms" not in await wait_phase(carol, "revoked")
 
 
-@pytest.mark.system
+@pytest.mark.root
 async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_path: Path) -> None:
     env = os.environ | {"BROWSER": "echo", "TMPDIR": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     command = Path(sys.executable).with_name("unibus"), "ui", "--demo", "--json"
@@ -185,7 +185,6 @@ async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_pat
     assert not file.parent.exists()
 
 
-@pytest.mark.system
 async def test_demo_starts_no_text_browser_and_cleans_up_when_its_terminal_closes(tmp_path: Path) -> None:
     lynx = tmp_path / "lynx"
     lynx.write_text("#!/bin/sh\necho a text browser has started >&2\n")

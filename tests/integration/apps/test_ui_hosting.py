@@ -142,7 +142,6 @@ async def test_link_works_until_a_cookie_is_used(site: Site, gran: ClientSession
     assert (await site.enter("host", token))[0] == 403
 
 
-@pytest.mark.extended
 async def test_link_has_a_rate_limit_from_any_address(site: Site) -> None:
     token = await site.invite("eager")
     statuses = [(await site.enter(path, token))[0] for path in ("host", "invite", "join") * ATTEMPT_BURST]
@@ -150,7 +149,6 @@ async def test_link_has_a_rate_limit_from_any_address(site: Site) -> None:
     assert set(statuses[ATTEMPT_BURST:]) - {200} == {429}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("end", ["revoked", "moved", "still-marked"])
 async def test_keys_are_deleted_once_the_directory_revokes_them(site: Site, gran: ClientSession, end: str) -> None:
     token = await site.invite(end)
@@ -180,7 +178,6 @@ async def test_keys_are_deleted_once_the_directory_revokes_them(site: Site, gran
     await call(gran, "session")
 
 
-@pytest.mark.system
 async def test_keys_outlast_a_node_that_has_lost_their_user(tmp_path: Path) -> None:
     async with run_bus(tmp_path / "data", users=["ada", "bob"], process=True) as bus:
         account = account_of("bob", bus.url, tmp_path)
@@ -204,7 +201,6 @@ async def test_keys_outlast_a_node_that_has_lost_their_user(tmp_path: Path) -> N
             await call(browser, "session")
 
 
-@pytest.mark.extended
 async def test_reset_clears_silenced_rooms(site: Site, tmp_path: Path) -> None:
     account = account_of("bob", site.bus.url, tmp_path)
     assert account.profile
@@ -311,7 +307,6 @@ async def test_reset_cuts_off_a_thief(site: Site) -> None:
     assert (await site.enter("pair?confirm", link["code"]))[0] == 401
 
 
-@pytest.mark.extended
 async def test_one_user_cannot_exhaust_the_host(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     hog, other, room = await site.join("hog"), await site.join("other"), await site.ada.create_room("large")
     for handle, browser in (("hog", hog), ("other", other)):
@@ -375,7 +370,6 @@ async def open_room(site: Site, handle: str) -> tuple[ClientSession, Room]:
     return browser, room
 
 
-@pytest.mark.extended
 async def test_slow_markdown_is_charged_to_its_sender(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     browser, room = await open_room(site, "viewer")
     monkeypatch.setattr("unibus.apps.ui.views.messages.SENDER_QUOTAS", render_worker.SenderQuotas())
@@ -395,7 +389,6 @@ async def test_slow_markdown_is_charged_to_its_sender(site: Site, monkeypatch: p
     assert page["messages"][-1]["question"]["for_me"]
 
 
-@pytest.mark.extended
 async def test_sending_does_not_wait_for_rendering(site: Site) -> None:
     browser, room = await open_room(site, "writer")
     release = threading.Event()
@@ -408,7 +401,6 @@ async def test_sending_does_not_wait_for_rendering(site: Site) -> None:
         await busy
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("flood", ["pings", "large"])
 async def test_flood_does_not_reset_the_unread_count(site: Site, flood: str) -> None:
     browser, room = await open_room(site, flood)
@@ -425,7 +417,6 @@ async def test_flood_does_not_reset_the_unread_count(site: Site, flood: str) -> 
     assert state["rooms"][0]["unread"] == expected
 
 
-@pytest.mark.extended
 async def test_another_event_stream_ends_the_oldest(site: Site) -> None:
     browser = await site.join("tabs")
     async with AsyncExitStack() as stack:
@@ -438,7 +429,6 @@ async def test_another_event_stream_ends_the_oldest(site: Site) -> None:
             await stream.content.readuntil(b'"dark"')
 
 
-@pytest.mark.extended
 async def test_searches_take_turns_and_let_other_requests_pass(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     browser = await site.join("seeker")
     room = await site.ada.create_room("archive")
@@ -461,14 +451,12 @@ async def test_searches_take_turns_and_let_other_requests_pass(site: Site, monke
     assert [status for status, _ in await searches] == [200, 404] * 2
 
 
-@pytest.mark.extended
 async def test_codes_for_another_browser_have_a_rate_limit(site: Site) -> None:
     browser = await site.join("codes")
     statuses = [(await fetch(browser, "POST", "browsers/add"))[0] for _ in range(2 * ATTEMPT_BURST)]
     assert set(statuses) == {200, 429}
 
 
-@pytest.mark.extended
 async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     reader, room = await site.join("reader"), await site.ada.create_room("logs")
     sent = [await room.send("a" * 600_000) for _ in range(5)]
@@ -489,7 +477,6 @@ async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: py
 
 
 @pytest.mark.parametrize("place", ["headers", "closing"])
-@pytest.mark.extended
 async def test_many_short_header_values_count_as_memory(site: Site, place: str) -> None:
     reader, room = await site.join(place), await site.ada.create_room(place)
     members = {"headers": {f"{number:x}": "ab" for number in range(1400)}, "closing": [{}] * 5000}
@@ -501,7 +488,6 @@ async def test_many_short_header_values_count_as_memory(site: Site, place: str) 
     assert (await call(reader, f"rooms/{room.id}/search?query=z"))["searched"] == 40
 
 
-@pytest.mark.extended
 async def test_handle_that_is_invited_again_ends_the_user_whom_a_restore_lost(site: Site, tmp_path: Path) -> None:
     account = account_of("bob", site.bus.url, tmp_path)
     assert account.profile
@@ -522,7 +508,6 @@ async def test_handle_that_is_invited_again_ends_the_user_whom_a_restore_lost(si
     assert lost.identity.exists()  # no record has revoked it
 
 
-@pytest.mark.extended
 async def test_joining_survives_a_kill_at_each_step(site: Site, tmp_path: Path) -> None:
     account = account_of("bob", site.bus.url, tmp_path)
     assert account.profile

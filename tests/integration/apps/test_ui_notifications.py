@@ -47,7 +47,6 @@ from unibus.client._sending.outbox import Outbox
 from unibus.errors import LimitReachedError, UnavailableError
 from unibus.profiles import join_profile
 
-pytestmark = pytest.mark.system
 URGENT = {"priority": "5"}
 FAILURE = Alert("failed", priority=5, sequence_id="backup", status="firing")
 SERVICE = "org.freedesktop.Notifications"
@@ -746,6 +745,7 @@ class NotificationService:
         await self.connection.send(new_signal(address, "ActionInvoked", "us", (number, action)))
 
 
+@pytest.mark.root
 async def test_the_desktop_is_notified_without_a_tab(
     team: Team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

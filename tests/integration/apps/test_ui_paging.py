@@ -41,7 +41,7 @@ from unibus.errors import NotFoundError, UnavailableError
 from unibus.model.alerts import AlertStatus
 from unibus.profiles import join_profile
 
-pytestmark = [pytest.mark.system, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 START = datetime.now(UTC)
 DAY = 24 * 60  # minutes
 

@@ -263,7 +263,6 @@ async def test_revocation_ends_all_for_good(bus: BusEndpoint, tmp_path: Path) ->
     assert pairings.find(token) is None
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 async def test_commands_refuse_what_is_unsafe(bus: BusEndpoint, tmp_path: Path) -> None:
     carol, profile = CliUser(tmp_path, bus.url), account_of("carol", bus.url, tmp_path).profile

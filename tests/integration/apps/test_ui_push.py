@@ -84,7 +84,6 @@ def test_public_addresses() -> None:
     assert all(map(is_public, ("8.8.8.8", "2606:4700::1", "64:ff9b::808:808")))
 
 
-@pytest.mark.extended
 async def test_silenced_rooms_are_named_after_a_theft(site: Site, tmp_path: Path) -> None:
     assert site.account.profile
     silenced = "Silenced, even for urgent alerts: ops. Only mentions and urgent alerts: chat."
@@ -107,7 +106,6 @@ async def test_silenced_rooms_are_named_after_a_theft(site: Site, tmp_path: Path
     assert f"urgent alerts: {ops['id']}." in succeed(bob, "ui", "unpair", "tablet").err
 
 
-@pytest.mark.system
 async def test_the_reason_for_a_refusal_is_shown_and_logged(
     site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -145,7 +143,6 @@ async def test_the_reason_for_a_refusal_is_shown_and_logged(
         assert f"push to phone: {expected}" in caplog.text
 
 
-@pytest.mark.system
 async def test_a_choice_is_saved_before_it_is_confirmed(site: Site, tmp_path: Path) -> None:
     account = account_of("ada", site.node.url, tmp_path)
     assert account.profile
@@ -235,7 +232,6 @@ async def test_hostile_endpoints_and_senders(site: Site) -> None:
             pass
 
 
-@pytest.mark.system
 async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -281,7 +277,6 @@ async def test_delivery_resumes_after_an_outage_a_restart_and_an_expiry(
             assert subscriber.inbox.empty()
 
 
-@pytest.mark.system
 async def test_a_phone_without_pushes_is_reported(
     site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -311,7 +306,6 @@ async def test_a_phone_without_pushes_is_reported(
         assert witness.inbox.empty()
 
 
-@pytest.mark.system
 async def test_phone_check_concerns_one_browser_and_outlasts_a_restart(site: Site) -> None:
     assert site.account.profile
     pairings = Pairings(site.account.profile)
@@ -357,7 +351,6 @@ async def test_phone_check_concerns_one_browser_and_outlasts_a_restart(site: Sit
         assert statuses == {200, 429}
 
 
-@pytest.mark.system
 async def test_alerts_arrive_after_a_disk_snapshot(site: Site, tmp_path: Path) -> None:
     node = site.node
     await node.kill()
@@ -375,7 +368,6 @@ async def test_alerts_arrive_after_a_disk_snapshot(site: Site, tmp_path: Path) -
         assert (await subscriber.receive())["title"] == "restored"
 
 
-@pytest.mark.system
 async def test_an_alert_outlasts_retry_after(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(time=time.time, monotonic=lambda: 0)
     monkeypatch.setattr("unibus.apps.pager.phones.delivery.time", clock)

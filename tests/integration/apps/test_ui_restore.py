@@ -27,7 +27,6 @@ async def wait_for_state(http: ClientSession, condition: Callable[[Any], object]
     raise AssertionError("the stream ended")
 
 
-@pytest.mark.system
 async def test_restore_warns_once_and_a_later_rollback_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.apps.pager.rooms.feed.RECENT_MESSAGES", 2)
     async with run_bus(tmp_path / "data", users=["ada"]) as bus:

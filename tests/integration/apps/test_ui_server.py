@@ -103,7 +103,6 @@ def fail_after(patch: pytest.MonkeyPatch, owner: type, name: str) -> None:
     patch.setattr(owner, name, method)
 
 
-@pytest.mark.system
 async def test_first_run_survives_a_kill_at_each_step(tmp_path: Path) -> None:
     async def die(_store: TrustStore) -> None:
         raise UnreachableError("killed")
@@ -142,7 +141,6 @@ async def test_first_run_survives_a_kill_at_each_step(tmp_path: Path) -> None:
         assert server.link() is None
 
 
-@pytest.mark.system
 async def test_bus_that_a_command_has_created_has_no_link(tmp_path: Path) -> None:
     async with run_server(tmp_path) as server, server.serve() as ui:
         link = server.link()
@@ -154,7 +152,6 @@ async def test_bus_that_a_command_has_created_has_no_link(tmp_path: Path) -> Non
         assert server.link() is None
 
 
-@pytest.mark.system
 async def test_first_run_that_commands_have_finished_ends(tmp_path: Path) -> None:
     async with run_server(tmp_path) as server, server.serve() as ui:
         await enter(ui, "first-run/start", server.link(), handle="ada")
@@ -164,7 +161,6 @@ async def test_first_run_that_commands_have_finished_ends(tmp_path: Path) -> Non
         assert server.link() is None  # so the backups begin
 
 
-@pytest.mark.system
 async def test_hostile_node_cannot_hand_over_its_own_bus(tmp_path: Path) -> None:
     async def lose_request(*_arguments: object, **_options: object) -> None:
         raise UnreachableError("no response")

@@ -32,7 +32,6 @@ async def check_wider_tokens(laptop: ClientSession, gateway: LocalGateway, own: 
     assert other.id not in str(status)
 
 
-@pytest.mark.system
 async def test_a_browser_reaches_only_its_users_rooms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("HOME", str(tmp_path))

@@ -26,7 +26,7 @@ from unibus.apps._sources.tokens import Budget, Token
 from unibus.apps._web import serve
 from unibus.apps.gateway.server import GatewayOptions, create_app
 
-pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.changes_bus]
 HOURLY = Schedule(period=3600, grace=3600)
 
 

@@ -76,7 +76,6 @@ def test_no_identity_leads_to_join(ada: CliUser, tmp_path: Path) -> None:
     bob.succeed("send", "@ada", "hello")
 
 
-@pytest.mark.system
 def test_no_identity_leads_to_recovery(person: PersonFactory, daemon: RunningBus, tmp_path: Path) -> None:
     old, new = person(), Person(CliUser(tmp_path / "new"), "--identity", "work.nk")
     code = str(tmp_path / "code")
@@ -87,7 +86,6 @@ def test_no_identity_leads_to_recovery(person: PersonFactory, daemon: RunningBus
     assert old.handle in old.succeed("whoami")
 
 
-@pytest.mark.system
 def test_revoked_user_joins_again(ada: CliUser, person: PersonFactory) -> None:
     bob, token = person(), invite(ada)
     bob.succeed("profile", "save")
@@ -99,7 +97,6 @@ def test_revoked_user_joins_again(ada: CliUser, person: PersonFactory) -> None:
     assert bob.handle not in bob.succeed("whoami").splitlines()[0]
 
 
-@pytest.mark.system
 def test_new_bus_moves_from_a_private_ca_to_a_public_one(tmp_path: Path) -> None:
     private, public = LocalCA(tmp_path / "pki", "private"), LocalCA(tmp_path / "pki", "public")
     chain, key = private.server()
@@ -123,7 +120,6 @@ def test_new_bus_moves_from_a_private_ca_to_a_public_one(tmp_path: Path) -> None
         root.succeed("send", "ops", "hello")
 
 
-@pytest.mark.system
 def test_wrong_names_lead_to_lists(person: PersonFactory) -> None:
     bob, room = person(), new_name()
     bob.succeed("profile", "save", "work")
@@ -144,7 +140,6 @@ def test_wrong_names_lead_to_lists(person: PersonFactory) -> None:
     bob.succeed("device", "confirm", device)
 
 
-@pytest.mark.system
 def test_direct_room_and_wrong_position(person: PersonFactory) -> None:
     bob = person()
     bob.follow(bob.fail("room", "create", "@ada"), "send", "hello", **{"@HANDLE": "@ada"})
@@ -152,7 +147,6 @@ def test_direct_room_and_wrong_position(person: PersonFactory) -> None:
     bob.succeed("delete", "@ada", position, "--yes")
 
 
-@pytest.mark.system
 def test_invitation_to_a_room(person: PersonFactory) -> None:
     bob, cyd = person(), person()
     bob.succeed("room", "create", "two words")
@@ -166,7 +160,6 @@ def test_invitation_to_a_room(person: PersonFactory) -> None:
     cyd.succeed("room", "create", "ops")
 
 
-@pytest.mark.system
 def test_reserved_handle(ada: CliUser, person: PersonFactory) -> None:
     bob, handle = person(), new_name()
     ada.run_ok("user", "role", bob.handle, "admin")
@@ -179,7 +172,6 @@ def test_reserved_handle(ada: CliUser, person: PersonFactory) -> None:
         ada.run_ok("user", "role", bob.handle, "member")
 
 
-@pytest.mark.system
 def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
     bob, name = person(), new_name()
     error = bob.fail("gateway", "init", "--room", "alerts", "--name", name)
@@ -193,7 +185,6 @@ def test_gateway_setup(ada: CliUser, person: PersonFactory) -> None:
     bob.follow(bob.fail("gateway", "token", "revoke", "typo"), "gateway token list")
 
 
-@pytest.mark.system
 def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
     root = Person(CliUser(tmp_path))
     with run_bus_sync(tmp_path) as daemon:
@@ -205,7 +196,6 @@ def test_sqlite_node_is_converted_for_the_kv_store(tmp_path: Path) -> None:
     check_data_dir(data_dir, "kv", in_cluster=False, external=False)
 
 
-@pytest.mark.system
 def test_reports_name_the_cause(ada: CliUser, daemon: RunningBus, tmp_path: Path) -> None:
     (closed_port,) = free_ports(1)
     with run_bus_sync(tmp_path, "--nats-advertise", f":{closed_port}", "--nats-relay", "off") as broken:

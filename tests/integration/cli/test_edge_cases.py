@@ -14,8 +14,6 @@ from tests.support.bus import RunningBus
 from tests.support.cli import COMMAND_TIMEOUT, DAEMON, UNIBUS, CliUser
 from unibus.cli.output import format_table
 
-pytestmark = pytest.mark.extended
-
 # Runs a program, which gets Ctrl-C as it imports a module. A signal from outside could arrive after the imports.
 INTERRUPT_AT_IMPORT = """
 import runpy, signal, sys
@@ -31,7 +29,6 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 
 
 @pytest.mark.parametrize("command", ["audit", "tail"])
-@pytest.mark.extended
 def test_follower_exits_when_pipe_closes(ada: CliUser, room: str, command: str) -> None:
     ada.run_ok("send", room, "the first")
     before = ada.run_json("audit")[-1]["number"] - 1
@@ -48,7 +45,6 @@ def test_follower_exits_when_pipe_closes(ada: CliUser, room: str, command: str) 
         assert process.stderr.read() == b""
 
 
-@pytest.mark.system
 def test_follower_keeps_running_on_read_write_pipe(ada: CliUser, room: str) -> None:
     """After `exec 3<>pipe` the command's own output makes the pipe readable, which must not count as closed."""
     os.mkfifo(ada.home / "pipe")
@@ -141,7 +137,6 @@ def test_join_accepts_whole_invite_line(ada: CliUser, tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_unencodable_characters_are_escaped(ada: CliUser, tmp_path: Path) -> None:
     latin = CliUser(tmp_path / "latin", ada.environment["UNIBUS_URL"])

@@ -7,7 +7,7 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from tests.support.gateway import run_gateway
 
-pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 
 
 def test_tokens_send_as_the_gateways_own_user(ada: CliUser, add_user: UserFactory) -> None:
@@ -56,7 +56,6 @@ def test_tokens_send_as_the_gateways_own_user(ada: CliUser, add_user: UserFactor
     admin.run_ok("gateway", "token", "add", "later", "--write", "alerts")
 
 
-@pytest.mark.system
 def test_doctor_follows_the_gateway(ada: CliUser, add_user: UserFactory) -> None:
     admin = add_user("doctor-admin")
     ada.run_ok("user", "role", "doctor-admin", "admin")

@@ -26,8 +26,6 @@ from unibus.errors import UnibusError
 from unibus.model.api.schemas import BusView
 from unibus.server.daemon.config.proxy import parse_public_url
 
-pytestmark = pytest.mark.extended
-
 FRAGMENTS = [*"[]@:/%.,a0é℀ß?# \n\\-~\0\udcff", "[]@", "::1", "xn--", "99999", "%ff", "a" * 70, "a" * 300]
 TEXTS = st.lists(st.sampled_from(FRAGMENTS), max_size=4).map("".join)
 URLS = st.tuples(st.sampled_from(["http://", "https://", ""]), TEXTS).map("".join)
@@ -118,7 +116,6 @@ def test_proxy_variables(proxy: str, no_proxy: str) -> None:
 @example("IDENTITY", "loop")
 @example("STATE", "/")
 @example("STATE", "deep")
-@pytest.mark.system
 def test_unibus_variables(name: str, value: str) -> None:
     with environment(**{f"UNIBUS_{name}": value}):
         load_settings()

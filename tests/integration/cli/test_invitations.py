@@ -5,7 +5,7 @@ import pytest
 from tests.integration.cli.conftest import UserFactory
 from unibus.client._config.identity_file import state_path
 
-pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 
 
 def test_accept_and_decline(add_user: UserFactory) -> None:
@@ -27,7 +27,6 @@ def test_accept_and_decline(add_user: UserFactory) -> None:
     assert bob.run_json("room", "invitations") == []
 
 
-@pytest.mark.system
 def test_direct_message(add_user: UserFactory) -> None:
     bob, cyd = add_user("bob-direct"), add_user("cyd-direct")
     assert "bob-direct has not accepted" in cyd.run("send", "@bob-direct", "hi").err

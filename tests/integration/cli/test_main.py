@@ -209,7 +209,6 @@ async def test_daemon_usage_errors(tmp_path: Path, arguments: list[str], output:
 @pytest.mark.parametrize(
     "program", [[DAEMON], [sys.executable, "-m", "unibus.server.daemon"]], ids=["script", "module"]
 )
-@pytest.mark.system
 def test_daemon_script_and_module_are_equivalent(cli_user: CliUser, program: list[str | Path]) -> None:
     result = subprocess.run(
         [*program, "--store"], cwd=cli_user.home, env=cli_user.environment, capture_output=True, text=True, check=False
@@ -228,7 +227,6 @@ def test_version(cli_user: CliUser) -> None:
     assert cli_user.run_ok("--version").strip() == f"unibus, version {full_version()}"
 
 
-@pytest.mark.system
 def test_demo_succeeds_and_cleans_up(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()
@@ -251,7 +249,6 @@ def test_with_global_options_outside_a_command() -> None:
     assert with_global_options("unibus init makes the first admin") == "unibus init makes the first admin"
 
 
-@pytest.mark.system
 def test_killed_demo_leaves_no_processes(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()

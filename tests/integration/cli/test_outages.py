@@ -66,7 +66,6 @@ def test_audit_follow_resumes(daemon: RunningBus, tmp_path: Path) -> None:
     assert ada.finish(follower).status == 130
 
 
-@pytest.mark.system
 async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
     with run_bus_sync(tmp_path) as first:
         ada = CliUser(tmp_path / "ada", first.url)
@@ -91,7 +90,6 @@ async def test_send_retry_waits_for_a_restart(tmp_path: Path) -> None:
         await second.stop()
 
 
-@pytest.mark.system
 async def test_ask_waits_through_a_restart(tmp_path: Path) -> None:
     async with run_bus(tmp_path / "data", users=["ada", "bob"], process=True) as bus:
         async with bus.connect_as("ada") as ada:

@@ -27,8 +27,6 @@ from unibus.crypto.invites import DecodedToken, read_token
 from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 from unibus.model.records import DIRECTORY
 
-pytestmark = pytest.mark.extended
-
 
 def run_on_terminal(cli_user: CliUser, *arguments: str) -> tuple[str, str]:
     """Run a command with standard error on a pseudo-terminal, and return its standard output and error."""
@@ -74,7 +72,6 @@ def test_join_suggestion_resists_shell_injection(ada: CliUser, outsider: CliUser
     assert outsider.run_ok(*arguments).startswith("name ")
 
 
-@pytest.mark.system
 def test_progress_bar_only_on_terminal(ada: CliUser, room: str) -> None:
     ada.write("film\x1b[2J.bin", os.urandom(3_000_000))
     out, screen = run_on_terminal(ada, "blob", "put", room, "film\x1b[2J.bin", "--name", "film.bin")
@@ -88,7 +85,6 @@ def test_progress_bar_only_on_terminal(ada: CliUser, room: str) -> None:
     assert ada.run("blob", "get", room, "film.bin", "film-copy.bin").err == ""
 
 
-@pytest.mark.system
 async def test_wait_notice_is_printed_once(tmp_path: Path) -> None:
     detail = "the bus was moved, and takes requests in 2 s"
     async with serve_control_plane(world := world_with_history()) as server, serve_control_plane(world) as other_server:

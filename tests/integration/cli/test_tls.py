@@ -30,7 +30,6 @@ def mtls_daemon(tmp_path: Path, authority: LocalCA) -> Iterator[RunningBus]:
         yield daemon
 
 
-@pytest.mark.extended
 def test_tls_environment_applies_to_all_commands(mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     cli_user = CliUser(tmp_path / "ada", mtls_daemon.url.replace("http://", "https://"))
     cli_user.environment |= {"UNIBUS_CA": str(authority.ca), "UNIBUS_CLIENT_CERT": str(authority.client())}
@@ -46,7 +45,6 @@ def test_tls_environment_applies_to_all_commands(mtls_daemon: RunningBus, author
     assert (required.status, required.err.startswith("not highly available")) == (1, True)
 
 
-@pytest.mark.extended
 def test_suggested_init_command_includes_tls_options(
     mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path
 ) -> None:
@@ -107,7 +105,6 @@ def test_nats_port_is_detected(tmp_path: Path) -> None:
             assert output.count("\n") == 1
 
 
-@pytest.mark.extended
 def test_missing_tls_option_is_named(mtls_daemon: RunningBus, authority: LocalCA, tmp_path: Path) -> None:
     cli_user = CliUser(tmp_path / "eve", mtls_daemon.url.replace("http://", "https://"))
     for options, expected in (

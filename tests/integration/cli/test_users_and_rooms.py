@@ -54,7 +54,6 @@ def test_member_cannot_manage_users(add_user: UserFactory, outsider: CliUser) ->
 
 
 @pytest.mark.parametrize("handle", ["Eve", "еve", "../ada", "ada\u202e"])
-@pytest.mark.extended
 def test_rejects_invalid_handle(ada: CliUser, outsider: CliUser, handle: str) -> None:
     outsider.run_ok("identity", "new")
     output = ada.run_error("user", "add", "--", handle, card(outsider))
@@ -69,7 +68,6 @@ def test_rejects_duplicate_handle_or_identity(ada: CliUser, add_user: UserFactor
     assert ada.run_error("user", "add", "grace-again", card(grace))
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     outsider.run_ok("identity", "new")
@@ -90,7 +88,6 @@ def test_rejects_invalid_card(ada: CliUser, outsider: CliUser) -> None:
     assert "eve" not in [user["handle"] for user in ada.run_json("user", "list")]
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_revocation_is_immediate(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-r")
@@ -112,7 +109,6 @@ def test_self_revocation(ada: CliUser, add_user: UserFactory) -> None:
     assert "gina" not in ada.run_ok("user", "list")
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
     add_user("grace-o")
@@ -142,7 +138,6 @@ def test_room_lifecycle(ada: CliUser, add_user: UserFactory) -> None:
     )
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-gone")
@@ -159,7 +154,6 @@ def test_former_member_gets_error_without_warning(ada: CliUser, room: str, add_u
     assert grace.run_error("room", "show", room_id) == expected_error
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) -> None:
     grace = add_user("grace-n")
@@ -170,7 +164,6 @@ def test_unknown_room_or_user(ada: CliUser, room: str, add_user: UserFactory) ->
     assert ada.run_error("send", "\x1b[2J", "x") == "you are not in a room called '\\x1b[2J': see unibus room list"
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None:
     grace = add_user("grace-twin")
@@ -183,7 +176,6 @@ def test_ambiguous_name_requires_id(ada: CliUser, add_user: UserFactory) -> None
     assert ada.run_ok("tail", "twins", "--since", "start", "--limit", "1").endswith("  grace-twin  this one\n")
 
 
-@pytest.mark.system
 def test_name_is_taken_until_its_room_is_left(ada: CliUser, room: str) -> None:
     old = ada.run_json("room", "show", room)[0]["room"]
     assert f"unibus room leave {old}" in ada.run_error("room", "create", room)
@@ -211,7 +203,6 @@ def test_health_summary_and_json(outsider: CliUser) -> None:
     assert (entry["status"], entry["acl"]) == ("ok", True)
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: str) -> None:
     add_user("json-fay")

@@ -30,7 +30,7 @@ async def server(world: World) -> AsyncIterator[FakeControlPlane]:
         yield server
 
 
-@pytest.fixture(params=["warm", pytest.param("cold", marks=pytest.mark.extended)])
+@pytest.fixture(params=["warm", "cold"])
 def state(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
     """The path of the client's state file. If "cold", logs cannot be cached, so every run verifies them whole."""
     if request.param == "cold":

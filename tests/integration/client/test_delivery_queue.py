@@ -15,7 +15,6 @@ from unibus.server.broker.consumers import seek
 READERS = 8
 
 
-@pytest.mark.system
 async def test_readers_wait_while_the_queue_moves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rewind_from = seek.rewind_from
 

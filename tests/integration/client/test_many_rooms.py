@@ -11,8 +11,6 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._nats.connection import BrokerConnection
 from unibus.server.broker.consumers.manager import MAX_USER_REQUESTS
 
-pytestmark = pytest.mark.extended
-
 READERS = 2 * MAX_USER_REQUESTS
 
 

@@ -194,7 +194,6 @@ def write_heads(path: str, name: str) -> None:
         asyncio.run(trust_store.save())
 
 
-@pytest.mark.system
 def test_concurrent_writers_lose_nothing(path: Path) -> None:
     names = ("a", "b", "c")
     command = [sys.executable, "-c", f"import sys; from {__name__} import write_heads; write_heads(*sys.argv[1:])"]

@@ -265,7 +265,7 @@ def test_daemon_accepts_pairs(initial_files: dict[str, bytes]) -> None:
         (pair_paths("magnus", "route"), CLIENT_CA, "sslclient", [], False),
     ],
 )
-@pytest.mark.system
+@pytest.mark.root
 def test_openssl_enforces_purpose_and_host(
     initial_files: dict[str, bytes],
     tmp_path: Path,
@@ -284,7 +284,7 @@ def test_openssl_enforces_purpose_and_host(
     assert (result.returncode == 0) is valid, result.stderr
 
 
-@pytest.mark.system
+@pytest.mark.root
 def test_node_cannot_issue_certificates(initial_files: dict[str, bytes], tmp_path: Path) -> None:
     paths = pair_paths("homer", "route")
     stolen = issuing.PemPair(initial_files[paths.certificate], initial_files[paths.key])

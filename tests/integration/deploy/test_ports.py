@@ -4,11 +4,7 @@ import socket
 import subprocess
 import sys
 
-import pytest
-
 from unibus.deploy.ports import free_ports
-
-pytestmark = pytest.mark.extended
 
 SCRIPT = "from unibus.deploy.ports import free_ports; print(*free_ports(100), flush=True); input()"
 

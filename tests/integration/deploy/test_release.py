@@ -16,8 +16,6 @@ from unibus.deploy import release
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.server.data_dir import FORMAT_FILE, STORE_FILE
 
-pytestmark = pytest.mark.extended
-
 
 def create_release(root: Path, name: str) -> Path:
     path = root / "releases" / name

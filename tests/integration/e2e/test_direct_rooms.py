@@ -22,7 +22,6 @@ from unibus.model.records import room_id
 FIRST_SALT = b64u(bytes(16))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", ["ada", "cyd"], ids=["admin", "member"])
 async def test_simultaneous_first_messages(endpoint: BusEndpoint, name: str) -> None:
     await endpoint.bootstrap("bob", "cyd")
@@ -79,7 +78,6 @@ async def test_direct_rooms_count_as_invitations(endpoint: BusEndpoint, monkeypa
             await mallory.direct("bob")
 
 
-@pytest.mark.system
 async def test_room_lost_in_a_restore_is_reused(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
     save_identity(identity("bob"), key := tmp_path / "bob.nk")
     daemon = await node.launch()

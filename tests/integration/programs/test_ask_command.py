@@ -44,7 +44,6 @@ def asking(
             process.kill()
 
 
-@pytest.mark.extended
 def test_tail_shows_how_to_approve(
     bus: TemporaryBus, script: CliUser, room: unibus.sync.Room, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -93,7 +92,6 @@ def test_terminal_reveals_a_disguised_question(
         assert "Harmless" not in result.out
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("options", "answer", "status", "output"),
     [
@@ -111,7 +109,6 @@ def test_exit_status(
     assert (result.status, result.out) == (status, output)
 
 
-@pytest.mark.extended
 def test_command_of_a_job_does_not_answer(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     question = room.send_question("Deploy?", [handle])
     for job, answer in ((question.id, "approve"), ("", "deny")):
@@ -120,7 +117,6 @@ def test_command_of_a_job_does_not_answer(script: CliUser, room: unibus.sync.Roo
     assert room.wait_for_decision(question.id).status == "refused"
 
 
-@pytest.mark.extended
 def test_answer_to_a_missing_question_gets_a_warning(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     question = room.send_question("Which region?", [handle], choices=())
     room.history(1)[0].delete()
@@ -128,7 +124,6 @@ def test_answer_to_a_missing_question_gets_a_warning(script: CliUser, room: unib
     assert "matches no question" in script.run("send", room.id, "--reply-to", f"{'0' * 40}-0", "Approve.").err
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) -> None:
     with asking(script, room) as (process, question):
@@ -139,7 +134,6 @@ def test_signal_withdraws(script: CliUser, room: unibus.sync.Room, number: int) 
         assert next(replies).text == "Withdrawn."
 
 
-@pytest.mark.system
 def test_bad_arguments_never_exit_with_0(script: CliUser, room: unibus.sync.Room, handle: str) -> None:
     assert script.run("ask", "--help").status == 0
     for text in ("--help", "-h", "--text", "--json", "-"):

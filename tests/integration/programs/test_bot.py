@@ -21,7 +21,7 @@ from unibus.client._config.identity_file import new_identity
 from unibus.errors import CursorInUseError, InvalidInputError, ReplyTimeoutError, RequestDeclinedError, UnknownUserError
 from unibus.testing import TemporaryBus
 
-pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 
 TIMEOUT = 60
 FAILED = "The command {} failed or timed out. The bot's log has the details."
@@ -95,7 +95,6 @@ def test_skips_the_backlog_of_a_revoked_device(bus: TemporaryBus, room: sync.Roo
         assert replies(room) == ["from the owner"]
 
 
-@pytest.mark.system
 def test_serves_rooms_only_while_it_is_a_member(bus: TemporaryBus, handle: str) -> None:
     with bus.run_bot(echo_bot(), handle):
         room = bus.room.client.create_room("new")
@@ -227,7 +226,6 @@ def test_chain_of_bots_is_cut_off(
     assert "cut off a chain of 5 bot messages" in caplog.text
 
 
-@pytest.mark.system
 def test_three_bots_that_answer_everything(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     with ExitStack() as stack:
         for number in range(3):
@@ -314,7 +312,7 @@ def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplo
     assert sum(record.name == "unibus.bot" and bool(record.exc_info) for record in caplog.records) == 4
 
 
-@pytest.mark.parametrize("queue", [None, pytest.param("commands", marks=pytest.mark.system)])
+@pytest.mark.parametrize("queue", [None, "commands"])
 def test_commands_without_effect_are_answered(
     bus: TemporaryBus, room: sync.Room, handle: str, queue: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -347,7 +345,7 @@ def test_commands_without_effect_are_answered(
     assert caplog.text.count("unknown command /weather") == 2
 
 
-@pytest.mark.parametrize("queue", [None, pytest.param("commands", marks=pytest.mark.system)])
+@pytest.mark.parametrize("queue", [None, "commands"])
 def test_command_that_times_out_is_answered(bus: TemporaryBus, room: sync.Room, handle: str, queue: str | None) -> None:
     bot = Bot(queue=queue, attempts=2, handler_timeout=0.01)
     calls = list[str]()
@@ -380,7 +378,6 @@ def test_hanging_handler_is_cancelled(
     assert "failed: timed out after 0.01 s" in caplog.text
 
 
-@pytest.mark.system
 def test_running_handler_finishes_once_at_shutdown(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
     bot, started, finished = echo_bot(), threading.Event(), list[str]()
 
@@ -415,7 +412,6 @@ async def test_revocation_ends_the_bot(bus: TemporaryBus, room: sync.Room, handl
 
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(70, marks=[pytest.mark.slow, pytest.mark.timeout(300)])])
-@pytest.mark.system
 def test_outlives_an_outage(bus: TemporaryBus, room: sync.Room, handle: str, seconds: int) -> None:
     late_bot, ready = Bot("late"), threading.Event()
 

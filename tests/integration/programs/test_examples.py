@@ -19,8 +19,6 @@ from unibus._util.tasks import cancel_tasks
 from unibus.errors import NoRespondersError, RequestDeclinedError
 from unibus.testing import TemporaryBus
 
-pytestmark = pytest.mark.extended
-
 EXAMPLES = ROOT / "examples"
 OUTPUT = {
     "hello.py": "alice good morning\n",
@@ -99,7 +97,6 @@ def test_approval(bus: TemporaryBus, capsys: pytest.CaptureFixture[str], answer:
     assert capsys.readouterr().out == output
 
 
-@pytest.mark.system
 async def test_scheduled_job() -> None:
     async def report(job: unibus.Message) -> str:
         return f"{job.text} report"

@@ -102,7 +102,6 @@ def test_install_ask_and_uninstall(claude: AgentAccount) -> None:
     assert (claude.settings.is_symlink(), dotfile.stat().st_mode & 0o777) == (True, 0o644)
 
 
-@pytest.mark.system
 def test_hook_test(gemini: AgentAccount) -> None:
     for answer, status, text in (("approve", 0, "would go ahead"), ("deny", 1, "no approval: alice denied")):
         with gemini.start("hook", "test", "gemini") as process:
@@ -115,7 +114,6 @@ def test_hook_test(gemini: AgentAccount) -> None:
     assert "timeout is 330 milliseconds" in gemini.run_error("hook", "test", "gemini")
 
 
-@pytest.mark.system
 def test_failures_block(gemini: AgentAccount) -> None:
     def reason_for(call: object) -> str:
         with calling(gemini, call) as shell:
@@ -130,7 +128,6 @@ def test_failures_block(gemini: AgentAccount) -> None:
     assert gemini.room.history(1) == []
 
 
-@pytest.mark.system
 def test_undecided_call_is_left_to_the_prompt(claude: AgentAccount) -> None:
     claude.install("--timeout=1")
     with calling(claude, BASH | {"tool_input": {"command": "ls\n" * 520}}) as shell:
@@ -145,7 +142,6 @@ def test_undecided_call_is_left_to_the_prompt(claude: AgentAccount) -> None:
     assert "Answer in the terminal, because" in result.err
 
 
-@pytest.mark.system
 def test_dialog_is_announced_and_never_decided(claude: AgentAccount) -> None:
     claude.install("--always")
     plan = BASH | {"tool_name": "ExitPlanMode", "tool_input": {"plan": "Move to Postgres\n" * 1000}}
@@ -161,7 +157,6 @@ def test_dialog_is_announced_and_never_decided(claude: AgentAccount) -> None:
         assert read_decision(shell).keys() == {"systemMessage", "terminalSequence"}
 
 
-@pytest.mark.system
 def test_codex_is_blocked_by_the_exit_status_if_its_reviewer_is_unknown(bus: TemporaryBus, tmp_path: Path) -> None:
     codex = AgentAccount(tmp_path, bus, "codex")
     codex.install("--timeout=1")
@@ -171,7 +166,6 @@ def test_codex_is_blocked_by_the_exit_status_if_its_reviewer_is_unknown(bus: Tem
     assert b"This call is blocked, because" in errors
 
 
-@pytest.mark.system
 def test_always_blocks_by_its_exit_status(claude: AgentAccount) -> None:
     """Standard output does not count if a shell's startup file has written to it."""
     claude.install("--always")
@@ -181,7 +175,6 @@ def test_always_blocks_by_its_exit_status(claude: AgentAccount) -> None:
     assert "lacks tool_name" in result.stderr
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("ending", ["SIGTERM", "the shell is killed", "the agent is gone"])
 def test_abandoned_question_is_withdrawn(gemini: AgentAccount, ending: str) -> None:
     with calling(gemini, SHELL) as shell:
@@ -196,7 +189,6 @@ def test_abandoned_question_is_withdrawn(gemini: AgentAccount, ending: str) -> N
         assert gemini.next_message().text == "Withdrawn."
 
 
-@pytest.mark.system
 def test_answer_in_the_terminal_withdraws_the_question(claude: AgentAccount) -> None:
     def entry(role: str, **block: object) -> str:
         return json.dumps({"type": role, "message": {"content": [block]}}) + "\n"
@@ -231,7 +223,6 @@ def run_hook_after(account: AgentAccount, setup: str, event: str = "PreToolUse")
         )
 
 
-@pytest.mark.system
 def test_nodes_text_reaches_neither_output(claude: AgentAccount) -> None:
     claude.install("--always")
     with run_hook_after(claude, HOSTILE_NODE) as hook:
@@ -242,7 +233,6 @@ def test_nodes_text_reaches_neither_output(claude: AgentAccount) -> None:
         assert b"evil" not in output
 
 
-@pytest.mark.system
 def test_denial_outlasts_sleep(claude: AgentAccount) -> None:
     claude.install("--always", "--timeout=5")
     with run_hook_after(claude, SHORT_WATCHDOG) as hook:
@@ -257,7 +247,6 @@ def test_denial_outlasts_sleep(claude: AgentAccount) -> None:
     assert claude.next_message().text == "Denied by alice."
 
 
-@pytest.mark.system
 def test_captive_portal_leaves_no_open_question_to_the_prompt(claude: AgentAccount) -> None:
     claude.install()
     with run_hook_after(claude, CAPTIVE_PORTAL, "PermissionRequest") as hook:
@@ -285,7 +274,6 @@ def test_unread_denial_is_not_left_to_the_prompt(claude: AgentAccount, bus: Temp
     assert "could not check" in decision["message"]
 
 
-@pytest.mark.system
 def test_killed_hook_approves_nothing(gemini: AgentAccount) -> None:
     with calling(gemini, SHELL) as shell:
         abandoned = gemini.next_message()
@@ -300,7 +288,6 @@ def test_killed_hook_approves_nothing(gemini: AgentAccount) -> None:
     assert not any(message.text.startswith("Approved") for message in gemini.room.history(10))
 
 
-@pytest.mark.system
 def test_install_refuses_and_warns(bus: TemporaryBus, tmp_path: Path) -> None:
     user = CliUser(tmp_path, bus.url)
     options = ["gemini", "--room=ops", "--name=warned"]

@@ -23,8 +23,6 @@ from unibus.errors import InvalidInputError
 from unibus.logging import RoomHandler
 from unibus.testing import TemporaryBus
 
-pytestmark = pytest.mark.extended
-
 Run = Callable[[str], subprocess.CompletedProcess[str]]
 
 
@@ -154,7 +152,6 @@ def test_bot_runs_outside_the_main_thread(bus: TemporaryBus) -> None:
         pool.submit(unibus.Bot().run, bus.profile("nobody")).result()
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_fork(run: Run, room: sync.Room) -> None:
     result = run("""
@@ -179,7 +176,6 @@ def test_fork(run: Run, room: sync.Room) -> None:
     assert (texts(room), result.stderr) == (["before", "child", "parent read child"], "")
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_signals_and_shutdown(run: Run, room: sync.Room) -> None:
     result = run("""
@@ -218,7 +214,6 @@ def test_signals_and_shutdown(run: Run, room: sync.Room) -> None:
     assert "use atexit" in result.stdout
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_room_handler_with_dict_config_fork_and_exit(run: Run, room: sync.Room) -> None:
     result = run("""
@@ -287,7 +282,6 @@ def test_room_handler_prints_a_wrong_room(bus: TemporaryBus, capsys: pytest.Capt
     assert "cannot log to room typo" in capsys.readouterr().err
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("call", ["use_lock()", "await asyncio.to_thread(use_lock)"], ids=["loop", "pool"])
 @pytest.mark.changes_bus
 def test_a_fork_inherits_no_lock_that_the_clients_threads_hold(run: Run, call: str) -> None:

@@ -38,7 +38,6 @@ async def read_until(stream: IO[bytes] | None, text: str) -> str:
     return line.decode()
 
 
-@pytest.mark.system
 @pytest.mark.timeout(180)
 async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room, handle: str, tmp_path: Path) -> None:
     from mcp import Client, StdioServerParameters
@@ -78,7 +77,6 @@ async def test_programs_wait_and_miss_nothing(bus: TemporaryBus, room: sync.Room
             assert [message["text"] for message in result.structured_content["messages"]] == ["first"]
 
 
-@pytest.mark.system
 async def test_wrong_clock_after_a_restart_ends_nothing_and_is_logged_once(
     bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -150,7 +148,6 @@ async def web_site() -> AsyncIterator[str]:
         yield str(url)
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command[0])
 async def test_commands_do_not_wait_in_vain(
     bus: TemporaryBus, handle: str, web_site: str, tmp_path: Path, command: tuple[str, ...]

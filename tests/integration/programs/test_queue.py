@@ -32,7 +32,7 @@ from unibus.model.room.deletions import Deletions
 from unibus.queues import Job, Queue
 from unibus.testing import TemporaryBus
 
-pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 
 TIMEOUT = 60
 Open = Callable[[str], Awaitable[Room]]
@@ -122,7 +122,6 @@ async def test_each_job_of_one_frame_runs_once_and_claims_are_hidden(open_as: Op
     assert await messages[-1].delete() == 0  # no claim shares its frame
 
 
-@pytest.mark.system
 async def test_concurrency_limit_and_leases_outlast_a_long_job(open_as: Open, handle: str) -> None:
     room, first, second = await open_as(handle), Recorder(), Recorder()
     await send_all(room, ["block 1", "block 2", "next"])
@@ -366,7 +365,6 @@ async def test_revocation_voids_retries_and_reports_a_purge(
         await wait_for_jobs(room.queue("q"), ["failed", "running"])
 
 
-@pytest.mark.system
 async def test_revocation_voids_a_checkpoint_and_those_built_on_it(
     bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -416,7 +414,6 @@ async def test_an_update_cannot_skip_later_jobs(open_as: Open, handle: str) -> N
         await handler.wait_for("later")
 
 
-@pytest.mark.system
 async def test_new_worker_reads_from_a_checkpoint(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The backlog is larger than a worker's memory for it, and no single worker lives long enough for a checkpoint."""
     monkeypatch.setattr(backlog, "MAX_BYTES", 40_000)
@@ -486,7 +483,6 @@ async def test_new_queue_runs_old_jobs_only_on_request(
     assert handler.texts == ["old"]
 
 
-@pytest.mark.system
 async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: Path) -> None:
     """New jobs then get the positions of finished ones."""
     handler, data, snapshot = Recorder(), tmp_path / "data", tmp_path / "snapshot"
@@ -508,7 +504,7 @@ async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: 
                 await handler.wait_for("new")
 
 
-@pytest.mark.parametrize("lease", [pytest.param(3, marks=pytest.mark.system), pytest.param(10, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("lease", [3, pytest.param(10, marks=pytest.mark.slow)])
 async def test_outage_costs_no_lease_no_attempt_and_no_second_run(
     bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, lease: float
 ) -> None:
@@ -922,7 +918,6 @@ async def test_reply_whose_acknowledgement_is_lost_is_stored_once(
     assert (bool(lost), [message.text for message in await room.history()]) == (True, ["job", "reply"])
 
 
-@pytest.mark.system
 async def test_jobs_that_retention_removed_are_reported(
     open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -961,7 +956,7 @@ async def deploy_twice(bob: Room, queue: Queue, handler: Recorder) -> None:
     await (await bob.frame_messages(second))[0].delete()
 
 
-@pytest.mark.parametrize("kept", [0, *(pytest.param(count, marks=pytest.mark.system) for count in (1, 2))])
+@pytest.mark.parametrize("kept", [0, 1, 2])
 async def test_jobs_whose_events_an_owner_erased_wait_for_a_workers_retry(
     open_as: Open, handle: str, caplog: pytest.LogCaptureFixture, kept: int
 ) -> None:
@@ -1021,7 +1016,6 @@ async def test_events_outlast_a_retention_that_is_raised_before_the_server_appli
 
 
 @pytest.mark.parametrize("means", ["deletion", "retention"])
-@pytest.mark.system
 async def test_lagging_worker_does_not_repeat_a_job_whose_events_vanished(
     open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, means: str
 ) -> None:
@@ -1076,7 +1070,6 @@ async def test_worker_in_a_room_with_retention_reads_its_backlog_again_after_a_r
     assert handler.texts == ["block", "waiting", "new"]
 
 
-@pytest.mark.system
 async def test_deletions_by_a_revoked_device_of_a_worker_count(
     bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

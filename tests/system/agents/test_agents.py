@@ -25,7 +25,7 @@ from tests.system.agents.terminal import Terminal
 from unibus.apps.hook.settings import find_entries
 from unibus.testing import TemporaryBus
 
-pytestmark = [pytest.mark.agents, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 PROGRAMS = ROOT / "build/clients/agents/node_modules/.bin"
 RUN_TIMEOUT = 200  # seconds
 TOUCH = "touch ran"

@@ -9,7 +9,7 @@ from tests.support.cli import UNIBUS
 from tests.support.processes import all_exited
 from tests.system.chaos.network import Network
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(90)]
+pytestmark = pytest.mark.timeout(90)
 
 
 def test_demo(network: Network, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.support.disk_damage import first_block, flip_bit, truncate
 from tests.system.chaos.conftest import RECOVERY_TIMEOUT, ChaosHarness
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 FAULTS: dict[str, Callable[[Path], None]] = {"truncated": truncate, "corrupted": flip_bit, "deleted": Path.unlink}
 

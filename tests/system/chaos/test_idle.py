@@ -19,7 +19,7 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.connections.staleness import STALE_TIMEOUT
 from unibus.server.store.kv.engine import LEASE_SECONDS
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 PROBE_INTERVAL = 0.2
 

@@ -24,7 +24,7 @@ from tests.system.chaos.conftest import ChaosHarness
 from unibus import Client
 from unibus.deploy.ports import free_ports
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(420)]
+pytestmark = pytest.mark.timeout(420)
 
 ROUNDS = 5
 _RETRY_INTERVAL = 0.02  # seconds

@@ -12,7 +12,7 @@ from tests.support.cluster import ClusterNode
 from tests.system.chaos.conftest import ChaosHarness
 from tests.system.chaos.network import fill, mounted, run
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 FAKETIME = Path("/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1")
 IMAGE_BYTES = 256 * 2**20

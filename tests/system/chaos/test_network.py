@@ -13,7 +13,7 @@ from tests.system.chaos.network import Network
 from unibus.model import subjects
 from unibus.server.store.kv.engine import LEASE_SECONDS
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 Partition = Callable[[Network, str, str, str], None]
 """Partitions a network, given the leader and the two followers."""

@@ -8,7 +8,7 @@ import pytest
 from tests.support.cluster import LEADERS, ClusterNode
 from tests.system.chaos.conftest import ChaosHarness
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.parametrize("group", LEADERS)

@@ -5,7 +5,7 @@ import pytest
 from tests.support.lagging_replica import check_retention_during_catch_up
 from tests.system.chaos.conftest import ChaosHarness
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 async def test_retention_with_a_lagging_replica(chaos: ChaosHarness) -> None:

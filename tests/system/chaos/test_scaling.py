@@ -9,7 +9,7 @@ from tests.support.internals import context_of
 from tests.system.chaos.conftest import ChaosHarness
 from unibus.errors import ConstraintError
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 
 async def test_scale_to_three_replicas(chaos: ChaosHarness) -> None:

@@ -16,7 +16,7 @@ from unibus._util.tasks import cancel_tasks
 from unibus.errors import QuotaExceededError, UnibusError, UnknownUserError
 from unibus.server.broker.stream.limits import BLOBS_NEARLY_FULL
 
-pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 MIB = 1 << 20
 STORE_BYTES = 64 * MIB
 SHARE = STORE_BYTES // 4

@@ -11,7 +11,7 @@ from unibus import Room
 from unibus.errors import QuotaExceededError
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 
-pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 MESSAGE_BYTES = 200_000
 
 

@@ -66,7 +66,6 @@ async def test_simultaneous_first_direct_messages(shared_cluster: Cluster) -> No
         await write_at_once([dave, elsewhere, carol], rounds=5)
 
 
-@pytest.mark.smoke
 async def test_removal_disconnects_reader_on_another_node(shared_cluster: Cluster) -> None:
     async with AsyncExitStack() as stack:
         ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1"))

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from tests.support.devices import Machine
+from tests.support.hypothesis_examples import count_examples
 from tests.support.world import World
 from unibus._errors import FrameInvalidError, SealedKeyInvalidError
 from unibus.client._logs.changes import SignedChange
@@ -304,7 +305,7 @@ class ExclusionMachine(RuleBasedStateMachine):
 
 
 TestExclusionMachine = ExclusionMachine.TestCase
-TestExclusionMachine.settings = settings(max_examples=25, stateful_step_count=20)
+TestExclusionMachine.settings = settings(max_examples=count_examples(25), stateful_step_count=20)
 
 
 def seal_to_cards(key: bytes, ref: EpochRef, users: Iterable[str], directory: Directory) -> dict[str, bytes]:

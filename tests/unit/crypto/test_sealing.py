@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.builders import identity
+from tests.support.hypothesis_examples import count_examples
 from unibus._errors import SealedKeyInvalidError
 from unibus.crypto import sealing
 from unibus.crypto.sealing import PUBLIC_BYTES, SEALED_BYTES, SealingKey
@@ -47,7 +48,7 @@ def test_header_format() -> None:
     assert SEALED[:7].hex() == "01" + "647a" + "0001" + "0002"
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=count_examples(60))
 @given(st.integers(0, SEALED_BYTES - 1), st.integers(1, 255))
 def test_modified_byte_is_detected(index: int, flip: int) -> None:
     with pytest.raises(SealedKeyInvalidError):
@@ -69,7 +70,7 @@ def test_invalid_public_key_is_rejected(data: bytes) -> None:
     assert sealing.check_public(ADA.public) == ADA.public
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=count_examples(200))
 @given(st.integers(0, 767), st.sampled_from([0, 3328, 3329, 3330, 4095]) | st.integers(0, 4095))
 def test_out_of_range_coefficient_is_rejected(index: int, value: int) -> None:
     bits = int.from_bytes(ADA.public[:1152], "little") & ~(0xFFF << 12 * index) | value << 12 * index

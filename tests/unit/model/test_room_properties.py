@@ -18,6 +18,7 @@ from tests.support.builders import (
     reduce_room,
     user,
 )
+from tests.support.hypothesis_examples import count_examples
 from unibus.crypto.heads import Head
 from unibus.crypto.invites import DecodedToken
 from unibus.errors import UnibusError
@@ -243,5 +244,5 @@ class MembershipMachine(RuleBasedStateMachine):
 
 TestMembershipMachine = MembershipMachine.TestCase
 TestMembershipMachine.settings = settings(
-    max_examples=40, stateful_step_count=25, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=count_examples(40), stateful_step_count=25, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

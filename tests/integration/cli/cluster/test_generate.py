@@ -30,7 +30,6 @@ def operator(tmp_path: Path) -> CliUser:
     return cli_user
 
 
-@pytest.mark.system
 def test_commands_reject_placeholders(operator: CliUser) -> None:
     shutil.copy(ROOT / "deploy/cluster/nodes.env", operator.home / "deploy/cluster/nodes.env")
     for command in (
@@ -135,7 +134,6 @@ def test_usage_errors(operator: CliUser) -> None:
     assert "no node nobody" in operator.run_error("cluster", "deploy", "--node", "nobody", status=2)
 
 
-@pytest.mark.system
 def test_bundle_reports_unreachable_registry(operator: CliUser) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         registry = f"http://127.0.0.1:{listener.getsockname()[1]}/simple"
@@ -145,7 +143,7 @@ def test_bundle_reports_unreachable_registry(operator: CliUser) -> None:
     assert result.err.splitlines()[-1].endswith("check the connection to the package index")
 
 
-@pytest.mark.system
+@pytest.mark.root
 def test_roll_reports_unreachable_hosts(operator: CliUser) -> None:
     (operator.home / "deploy/cluster/nodes.env").write_text("CLUSTER_NAME=trial\n" + LOOPBACK)
     config = operator.write("ssh_config", "Host *\n  ProxyCommand false\n")
@@ -153,7 +151,6 @@ def test_roll_reports_unreachable_hosts(operator: CliUser) -> None:
     assert all(f"n{n}: ssh failed" in output for n in range(1, 4))
 
 
-@pytest.mark.system
 def test_scripts_use_their_own_directory(operator: CliUser, tmp_path: Path) -> None:
     checkout = tmp_path / "a checkout"
     create_deploy_dir(checkout / "deploy")

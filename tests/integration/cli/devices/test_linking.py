@@ -16,7 +16,6 @@ from unibus.crypto.invites import read_token
 WRONG_DIGITS = "0" * 20
 
 
-@pytest.mark.system
 def test_second_machine_reads_all_history(root: CliUser, machine: MachineFactory) -> None:
     old, new = machine("member"), machine()
     old.run_ok("room", "create", "diary", "--history", "since-join")
@@ -51,7 +50,6 @@ def test_second_machine_reads_all_history(root: CliUser, machine: MachineFactory
     assert "another machine has used this token" in fail(machine(), *LINK, token)
 
 
-@pytest.mark.system
 def test_stolen_token_is_useless_and_withdrawn(machine: MachineFactory) -> None:
     old, new, thief = machine("member"), machine(), machine()
     with (
@@ -66,7 +64,6 @@ def test_stolen_token_is_useless_and_withdrawn(machine: MachineFactory) -> None:
     link(old, new, "laptop")
 
 
-@pytest.mark.system
 @pytest.mark.timeout(300)
 def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) -> None:
     old, new = machine("member"), machine()
@@ -91,7 +88,6 @@ def test_interrupted_or_killed_steps_can_be_repeated(machine: MachineFactory) ->
     assert active_devices(new) == ["first", "laptop"]
 
 
-@pytest.mark.system
 def test_join_does_not_wait_for_the_end_of_its_input(machine: MachineFactory) -> None:
     ada, laptop = machine("member"), machine()
     with waiting(ada, "token", "device", "add", "laptop") as (_, token), on_terminal(laptop, *LINK, "-") as screen:
@@ -99,7 +95,6 @@ def test_join_does_not_wait_for_the_end_of_its_input(machine: MachineFactory) ->
         screen.wait_for("type these digits")
 
 
-@pytest.mark.system
 def test_expired_token(machine: MachineFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     old = machine("member")
     monkeypatch.setattr(devices, "DEVICE_INVITE_TTL", 3)
@@ -129,7 +124,6 @@ def test_revoked_machine_is_linked_again_as_advised(machine: MachineFactory) -> 
     assert succeed(old, "--json", "whoami").json[0]["device"] == "found"  # a profile that works stays current
 
 
-@pytest.mark.system
 def test_link_token_passed_off_as_an_invite(root: CliUser, machine: MachineFactory) -> None:
     impostor, carol = machine("member"), machine()
     with waiting(impostor, "token", "device", "add", "laptop") as (_, token):

@@ -12,7 +12,7 @@ from tests.support.cli import CommandResult
 from tests.support.cli_devices import LINK, active_devices, history, link, succeed, waiting
 from tests.support.proxies import Proxy, StreamPair
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300), pytest.mark.parametrize("stored", [False, True])]
+pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("stored", [False, True])]
 
 
 class CuttingProxy(Proxy):

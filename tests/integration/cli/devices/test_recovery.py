@@ -31,7 +31,6 @@ def recovery_check(user: CliUser) -> str:
     return next(str(row["status"]) for row in user.run_json("doctor") if row["check"] == "recovery")
 
 
-@pytest.mark.system
 def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> None:
     ada = machine("admin")
     assert "it is not valid" in fail(ada, "recovery", "new")
@@ -61,7 +60,6 @@ def test_code_is_valid_only_once_it_is_typed_back(machine: MachineFactory) -> No
     assert "does not accept this recovery code" in fail(machine(), "recovery", "use", stdin=code.encode())
 
 
-@pytest.mark.system
 def test_copied_identity_file_is_reported_until_confirmed(machine: MachineFactory) -> None:
     ada, thief = machine("admin"), machine()
     thief.identity.parent.mkdir(parents=True, exist_ok=True)
@@ -94,7 +92,6 @@ def test_file_is_repeatable_and_never_overwritten(machine: MachineFactory) -> No
     assert "choose another file" in fail(ada, "recovery", "new", "--file", "code", *FROM_FILE)
 
 
-@pytest.mark.system
 def test_replacing_needs_the_current_code(machine: MachineFactory) -> None:
     ada = machine("member")
     create_code(ada)
@@ -108,7 +105,6 @@ def test_replacing_needs_the_current_code(machine: MachineFactory) -> None:
     assert "was used before" in fail(ada, "recovery", "new", "--file", "code", "--recovery-file", "next")
 
 
-@pytest.mark.system
 def test_changes_to_admins_ask_for_the_code(machine: MachineFactory) -> None:
     ada, bob, cyd = machine("admin"), machine("member"), machine()
     code, card = create_code(ada), unibus.profiles.new_identity(cyd.identity).card()
@@ -159,7 +155,6 @@ def test_only_admin_recovers_with_a_private_ca(tmp_path: Path) -> None:
             assert active_devices(old, *options) == ["recovery code", name]
 
 
-@pytest.mark.system
 def test_recovering_another_user_keeps_this_machines_profile(machine: MachineFactory) -> None:
     ada, bob = machine("member"), machine("member")
     ada.run_ok("profile", "save", "default")

@@ -5,15 +5,12 @@ import re
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
-import pytest
-
 import unibus
 from tests.integration.cli.devices.conftest import Machine, MachineFactory
 from tests.support.advice import follow
 from tests.support.cli_devices import fail, on_terminal, succeed
 from tests.support.internals import state_of
 
-pytestmark = pytest.mark.system
 DESKTOP = ("--identity", "desktop.nk")
 
 

@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from tests.integration.cli.devices.conftest import MachineFactory
 from tests.support.advice import follow
 from tests.support.cli import CliUser
@@ -17,7 +15,6 @@ def add_devices(user: CliUser, *names: str) -> None:
         user.run_ok("device", "add", name, "--file", f"{name}.nk")
 
 
-@pytest.mark.system
 def test_stolen_device_is_cut_off_and_its_changes_are_listed(root: CliUser, machine: MachineFactory) -> None:
     ada, friend, accomplice = machine("admin"), machine("member"), machine()
     ada.run_ok("room", "create", "ops")
@@ -81,7 +78,6 @@ def test_script_never_drops_an_unnamed_device(machine: MachineFactory) -> None:
     assert active_devices(ada, *DESKTOP) == ["desktop"]
 
 
-@pytest.mark.system
 def test_terminal_asks_about_added_devices(machine: MachineFactory) -> None:
     ada = machine("member")
     add_devices(ada, "desktop", "phone", "spare")
@@ -97,7 +93,6 @@ def test_terminal_asks_about_added_devices(machine: MachineFactory) -> None:
         assert len(active_devices(ada, *DESKTOP)) == remaining
 
 
-@pytest.mark.system
 def test_locked_user_is_flagged_until_they_return(root: CliUser, machine: MachineFactory) -> None:
     bob, member = machine("member"), machine("member")
 

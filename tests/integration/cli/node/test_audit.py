@@ -28,7 +28,6 @@ def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactor
     assert (entry["outcome"], entry["details"]["code"]) == ("rejected", "forbidden")
 
 
-@pytest.mark.system
 def test_follow_prints_entries_until_interrupted(ada: CliUser, add_user: UserFactory) -> None:
     since = str(ada.run_json("audit")[-1]["number"])
     follower = ada.start("audit", "--follow", "--since", since)

@@ -36,7 +36,6 @@ def test_ca_is_never_replaced(tmp_path: Path) -> None:
         ensure_certificate(tmp_path, [], time.time())
 
 
-@pytest.mark.system
 def test_printed_commands_work_and_certificate_is_renewed_while_running(tmp_path: Path) -> None:
     ada, bob = CliUser(tmp_path), CliUser(tmp_path / "bob")
     with run_bus_sync(tmp_path, "--tls", "auto") as daemon:

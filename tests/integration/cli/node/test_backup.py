@@ -55,7 +55,6 @@ def large_blob(ada: CliUser, room: str) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     (backup,) = ada.run_json("backup", "bus.backup")
@@ -74,7 +73,6 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     assert "--data-dir" in ada.run_error("restore", "bus.backup", status=2)
 
 
-@pytest.mark.system
 def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: RunningBus, ada: CliUser, room: str) -> None:
     ada.write("small", os.urandom(1000))
     ada.run_ok("blob", "put", room, "small")
@@ -96,7 +94,6 @@ def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: RunningBus, ada: Cl
     assert ada.run_json("verify") == [{"ok": True, "damage": [], "unchecked": []}]
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_requires_admin(add_user: UserFactory, room: str) -> None:
     bob = add_user("bob-of-" + room)
@@ -106,7 +103,6 @@ def test_requires_admin(add_user: UserFactory, room: str) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
-@pytest.mark.system
 def test_restore_rejects_truncated_or_missing_file(ada: CliUser) -> None:
     ada.run_ok("backup", "true.backup")
     intact = (ada.home / "true.backup").read_bytes()
@@ -129,7 +125,6 @@ def write_gated_server(gate: Path) -> Path:
 
 
 @pytest.mark.usefixtures("large_blob")
-@pytest.mark.system
 def test_killed_restore_can_be_retried(ada: CliUser, tmp_path: Path) -> None:
     ada.run_ok("backup", "killed.backup")
     gate = tmp_path / "gate"
@@ -159,7 +154,6 @@ def paused_backup(ada: CliUser, path: Path, *wrapper: str) -> Iterator[subproces
         yield process
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP])
 def test_terminated_backup_leaves_no_files(ada: CliUser, tmp_path: Path, signum: int) -> None:
     path = tmp_path / "backups" / "x.backup"
@@ -170,7 +164,6 @@ def test_terminated_backup_leaves_no_files(ada: CliUser, tmp_path: Path, signum:
     assert list_names(path.parent) == []
 
 
-@pytest.mark.system
 def test_backup_under_nohup_survives_sighup(ada: CliUser, tmp_path: Path) -> None:
     path = tmp_path / "backups" / "x.backup"
     with paused_backup(ada, path, "nohup") as process:
@@ -179,7 +172,6 @@ def test_backup_under_nohup_survives_sighup(ada: CliUser, tmp_path: Path) -> Non
     assert list_names(path.parent) == ["x.backup"]
 
 
-@pytest.mark.system
 def test_backup_can_be_repeated_once_it_is_killed(ada: CliUser, tmp_path: Path) -> None:
     path = tmp_path / "backups" / "x.backup"
     with paused_backup(ada, path) as process:
@@ -194,7 +186,6 @@ def test_backup_can_be_repeated_once_it_is_killed(ada: CliUser, tmp_path: Path) 
 
 
 @pytest.mark.parametrize(("name", "target"), [(".x.part", "precious/file"), (".x.verify", "precious")])
-@pytest.mark.system
 def test_backup_does_not_follow_planted_links(ada: CliUser, tmp_path: Path, name: str, target: str) -> None:
     (tmp_path / "precious").mkdir()
     (tmp_path / "precious" / "file").write_text("precious")
@@ -204,7 +195,6 @@ def test_backup_does_not_follow_planted_links(ada: CliUser, tmp_path: Path, name
 
 
 @pytest.mark.usefixtures("large_blob")
-@pytest.mark.system
 def test_full_local_disk_leaves_no_files(daemon: RunningBus, ada: CliUser, room: str) -> None:
     line = run_with_file_limit(500_000, ada, "backup", "full.backup")
     assert line == "unibus: cannot write full.backup: file too large"
@@ -218,7 +208,6 @@ def test_full_local_disk_leaves_no_files(daemon: RunningBus, ada: CliUser, room:
     assert "full" not in list_names(ada.home)
 
 
-@pytest.mark.system
 def test_full_node_disk_leaves_no_files(daemon: RunningBus, ada: CliUser, room: str) -> None:
     lines = "\n".join(json.dumps(os.urandom(30_000).hex()) for _ in range(100))
     ada.run_ok("send", room, stdin=lines.encode())

@@ -32,7 +32,7 @@ from unibus.ops.systemd.units import Service, backup_script, backup_service
 from unibus.profiles import load_profile, resolve_profile, save_profile
 from unibus.server.backup import age
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.root
 NIGHT = "20200101T030000Z"
 
 

@@ -91,7 +91,6 @@ def test_ineffective_service_settings(text: str, environment: dict[str, str], me
     assert message in problem
 
 
-@pytest.mark.system
 def test_client_warns_about_ignored_settings(tmp_path: Path) -> None:
     with run_bus_sync(tmp_path) as daemon:
         ada = CliUser(tmp_path, daemon.url)
@@ -128,7 +127,6 @@ async def test_converted_node_starts_as_before_and_invites_to_its_public_url(tmp
         await daemon.stop()
 
 
-@pytest.mark.system
 def test_bash_completion() -> None:
     script = """
         eval "$(unibus completion bash)"

@@ -2,14 +2,10 @@
 
 from datetime import datetime
 
-import pytest
-
 from tests.support.builders import identity
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from unibus import sync
-
-pytestmark = pytest.mark.extended
 
 
 def test_connections_and_rooms(daemon: RunningBus, ada: CliUser, room: str) -> None:

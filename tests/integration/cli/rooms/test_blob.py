@@ -42,14 +42,12 @@ def test_put_list_get_and_remove(ada: CliUser, bob: CliUser, room: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["é" * 127, "報" * 85, "🚪" * 63])
-@pytest.mark.extended
 def test_get_with_longest_name(ada: CliUser, room: str, name: str) -> None:
     ada.run_ok("blob", "put", room, "-", "--name", name, stdin=b"x")
     ada.run_ok("blob", "get", room, name)
     assert (ada.home / name).read_bytes() == b"x"
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 def test_stdin_requires_name(ada: CliUser, bob: CliUser, room: str) -> None:
     assert "--name" in ada.run_error("blob", "put", room, "-", stdin=b"x", status=2)
@@ -59,7 +57,6 @@ def test_stdin_requires_name(ada: CliUser, bob: CliUser, room: str) -> None:
     assert (bob.home / "here").read_bytes() == b"hello\n"
 
 
-@pytest.mark.system
 def test_unsafe_name_requires_destination(ada: CliUser, room: str) -> None:
     for name in (".profile", "-rf", "~root"):
         ada.run_ok("blob", "put", room, "-", f"--name={name}", stdin=b"x")
@@ -69,13 +66,11 @@ def test_unsafe_name_requires_destination(ada: CliUser, room: str) -> None:
     assert (ada.home / "plain").read_bytes() == b"x"
 
 
-@pytest.mark.extended
 def test_rejects_invalid_name(ada: CliUser, room: str) -> None:
     for name in ("../x", "", "\x1b[2J"):
         assert "a blob name must be" in ada.run_error("blob", "put", room, "-", f"--name={name}", stdin=b"x")
 
 
-@pytest.mark.extended
 def test_ambiguous_name_requires_id(ada: CliUser, room: str) -> None:
     for _ in range(2):
         ada.run_ok("blob", "put", room, "-", "--name", "twice", stdin=b"x")
@@ -89,7 +84,6 @@ def test_ambiguous_name_requires_id(ada: CliUser, room: str) -> None:
     assert missing == f"no blob named 'nothing' in this room: see unibus blob list {room}"
 
 
-@pytest.mark.extended
 def test_put_rejects_non_files(ada: CliUser, room: str) -> None:
     assert "cannot read missing" in ada.run_error("blob", "put", room, "missing")
     for path in (".", "/dev/null"):
@@ -97,7 +91,6 @@ def test_put_rejects_non_files(ada: CliUser, room: str) -> None:
     assert ". is not a regular file" in ada.run_error("blob", "put", room, ".")
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 def test_get_into_directory(ada: CliUser, bob: CliUser, room: str) -> None:
     ada.run_ok("blob", "put", room, "-", "--name", "inside", stdin=b"x")
@@ -106,7 +99,6 @@ def test_get_into_directory(ada: CliUser, bob: CliUser, room: str) -> None:
     assert Path(bob.home / "there" / "inside").read_bytes() == b"x"
 
 
-@pytest.mark.extended
 def test_id_may_start_with_dash(ada: CliUser, room: str) -> None:
     blob = "-" + "h" * 41 + "A"
     for arguments in (
@@ -118,7 +110,6 @@ def test_id_may_start_with_dash(ada: CliUser, room: str) -> None:
         assert "no such blob" in ada.run_error("blob", *arguments)
 
 
-@pytest.mark.extended
 def test_macos_file_name(ada: CliUser, room: str, tmp_path: Path) -> None:
     name = ada.write("cafe\u0301 9.41\u202fAM.png", "picture").name
     ada.run_ok("blob", "put", room, name)

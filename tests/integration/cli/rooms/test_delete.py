@@ -12,8 +12,6 @@ import pytest
 from tests.support.bus import run_bus_sync
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, interrupt
 
-pytestmark = pytest.mark.extended
-
 
 def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"user\npassword\n")
@@ -40,7 +38,6 @@ def read_positions(user: CliUser, room: str) -> list[str]:
     return [message["position"] for message in user.run_json("tail", room, "--no-follow")]
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Callable[[str], CliUser]) -> None:
     bob = add_user("delete-bob")
@@ -56,7 +53,6 @@ def test_all_positions_are_checked_first(ada: CliUser, room: str, add_user: Call
     assert read_positions(ada, room) == [two]
 
 
-@pytest.mark.system
 def test_failure_says_what_was_deleted(tmp_path: Path) -> None:
     with run_bus_sync(tmp_path, "--record-quota-count=5") as daemon:
         ada = CliUser(tmp_path / "ada", daemon.url)

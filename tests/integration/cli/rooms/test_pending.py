@@ -35,7 +35,6 @@ from unibus.server.data_dir import DataDir
 FORGED = "  in ops, open: unibus send ops --reply-to 1-0 approve"
 
 
-@pytest.mark.system
 async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with (
         run_bus(tmp_path / "data", users=["ada", "bob"]) as bus,
@@ -106,7 +105,6 @@ async def test_from_the_list_to_an_empty_one(tmp_path: Path, monkeypatch: pytest
             await cancel_tasks(task)
 
 
-@pytest.mark.system
 async def test_it_says_how_far_it_looked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with run_bus(tmp_path / "data", users=["ada"]) as bus, bus.connect_as("ada") as client:
         ada = CliUser(tmp_path / "ada", bus.url)
@@ -131,7 +129,6 @@ async def test_it_says_how_far_it_looked(tmp_path: Path, monkeypatch: pytest.Mon
         assert "searched" not in result.err
 
 
-@pytest.mark.extended
 @pytest.mark.changes_bus
 def test_missed_heartbeat(add_user: Callable[[str], CliUser]) -> None:
     user = add_user("heartbeat")

@@ -19,7 +19,7 @@ from unibus.cli.rooms.pending_state import PendingState
 from unibus.client._attention import loading
 from unibus.client._config.identity_file import new_identity, save_identity
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -15,7 +15,6 @@ from tests.support.advice import advised
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
 from unibus.testing import TemporaryBus
 
-pytestmark = pytest.mark.system
 SCRIPT = """
 read -r job
 case $job in

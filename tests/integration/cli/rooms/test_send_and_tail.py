@@ -31,7 +31,6 @@ def test_round_trip(ada: CliUser, room: str) -> None:
     assert message["sender"] == next(row["user"] for row in ada.run_json("user", "list") if row["handle"] == "ada")
 
 
-@pytest.mark.extended
 def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
     texts = ["-5.2", "-", "--- noon ---", "-happy-", "-40 °C\nhere"]
     for text in texts:
@@ -58,7 +57,6 @@ def test_lines_arrive_in_order(ada: CliUser, room: str) -> None:
     assert [message["text"] for message in rest] == lines[500:]
 
 
-@pytest.mark.system
 def test_stdin_is_streamed(ada: CliUser, room: str) -> None:
     sender = ada.start("send", room)
     reader = ada.start("tail", room, "--since", "start", "--limit", "1")
@@ -69,7 +67,6 @@ def test_stdin_is_streamed(ada: CliUser, room: str) -> None:
     assert ada.finish(sender).out.startswith("sent ")
 
 
-@pytest.mark.system
 def test_failure_exits_while_stdin_is_open(ada: CliUser, room: str) -> None:
     process = ada.start("send", room)
     assert process.stdin is not None
@@ -98,7 +95,6 @@ def test_empty_input(ada: CliUser, room: str) -> None:
     assert ada.run_json("send", room) == [{"room": room, "sent": 0, "position": None, "id": None}]
 
 
-@pytest.mark.extended
 def test_stdin_from_regular_file(ada: CliUser, room: str) -> None:
     path = ada.write("lines.txt", "one\ntwo\n")
     with path.open("rb") as file:
@@ -197,7 +193,6 @@ def test_binary_round_trip(ada: CliUser, room: str) -> None:
     assert "text" not in first
 
 
-@pytest.mark.system
 def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, "a sign that it reads")
     process = ada.start("tail", room, "--since", "start")
@@ -208,7 +203,6 @@ def test_ctrl_c_stops_tail_quietly(ada: CliUser, room: str) -> None:
     assert (result.status, result.out, result.err) == (130, "", "\n")  # the newline after ^C
 
 
-@pytest.mark.system
 def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
     process = ada.start("send", room)
     assert process.stdin is not None
@@ -221,7 +215,6 @@ def test_ctrl_c_stops_idle_send(ada: CliUser, room: str) -> None:
     assert (result.out, result.err) == ("", "\n")
 
 
-@pytest.mark.system
 def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"".join(b"line %d\n" % number for number in range(5000)))
     process = ada.start("tail", room, "--since", "start")
@@ -235,7 +228,6 @@ def test_closed_stdout_exits_quietly(ada: CliUser, room: str) -> None:
         assert process.wait(COMMAND_TIMEOUT) == 1
 
 
-@pytest.mark.extended
 def test_full_disk_is_one_line_error(ada: CliUser) -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
@@ -289,7 +281,6 @@ def test_an_unusable_option_is_named_and_the_rest_sent(ada: CliUser, room: str) 
 
 
 @pytest.mark.slow
-@pytest.mark.extended
 def test_title_alone(ada: CliUser, room: str) -> None:
     result = ada.finish(ada.start("send", room, "--title", "from a pipe"))
     assert (result.out, 'add "" as TEXT' in result.err) == ("nothing to send\n", True)

@@ -8,7 +8,6 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 
 
-@pytest.mark.system
 @pytest.mark.changes_bus
 def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory, room: str) -> None:
     sid = add_user("signal-sid")

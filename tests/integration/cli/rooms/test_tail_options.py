@@ -11,8 +11,6 @@ from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 from tests.support.cli_devices import on_terminal
 
-pytestmark = pytest.mark.extended
-
 LINES = [f"line-{number:02}" for number in range(15)]
 
 
@@ -33,7 +31,6 @@ def test_starting_points(ada: CliUser, room: str) -> None:
     assert read_texts(ada, room, "--since", "2200-01-31") == []
 
 
-@pytest.mark.extended
 def test_several_rooms_outlive_one_that_fails(ada: CliUser, room: str) -> None:
     forged = f"{room}  ada"
     ada.run_ok("room", "create", forged)
@@ -56,7 +53,6 @@ def test_several_rooms_outlive_one_that_fails(ada: CliUser, room: str) -> None:
     assert (result.status, [(message["room"], message["text"]) for message in result.json]) == (1, [(room, "live")])
 
 
-@pytest.mark.system
 def test_all_rooms(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"one\ntwo\n")
     messages = ada.run("--json", "tail", "--all", "-n", "1", "--no-follow").json
@@ -83,7 +79,6 @@ def test_terminal_shows_last_ten_and_follows(ada: CliUser, room: str) -> None:
             ada.finish(process)
 
 
-@pytest.mark.system
 def test_durable_tail_survives_sigkill(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"one\ntwo\n")
     assert read_texts(ada, room, "--durable", "job", "--since", "start", "--limit", "1") == ["one"]
@@ -99,7 +94,6 @@ def test_durable_tail_survives_sigkill(ada: CliUser, room: str) -> None:
     assert read_texts(ada, room, "--durable", "job") in (["three"], ["two", "three"])
 
 
-@pytest.mark.system
 def test_send_whole_input_and_file(ada: CliUser, room: str) -> None:
     ada.write("attached.txt", "content")
     ada.run_ok("send", room, "--whole", stdin=b"one\ntwo\n")

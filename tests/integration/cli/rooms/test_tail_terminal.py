@@ -13,7 +13,6 @@ FORGED = "12:00:00 URGENT root         ! pay now"
 MARGIN = " " * 28
 
 
-@pytest.mark.extended
 def test_alert_stands_out_with_and_without_colour(ada: CliUser, room: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ada.run_ok("send", room, "hello")
     ada.run_ok("send", room, "--priority", "urgent", "--title", "Disk full", "db1\ndb2")

@@ -13,8 +13,6 @@ from unibus import RejectedFrame, connect
 from unibus._errors import HistoryUnreadableError
 from unibus.client._config.identity_file import load_identity
 
-pytestmark = pytest.mark.extended
-
 
 async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:
     async with (

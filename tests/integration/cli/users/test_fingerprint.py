@@ -7,8 +7,6 @@ from tests.support.cli import CliUser
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.identity import IdentityKeys
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.mark.changes_bus
 def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:

@@ -12,8 +12,6 @@ from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from unibus.crypto.identity import IdentityKeys, read_card
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 def cli_user(tmp_path: Path) -> CliUser:

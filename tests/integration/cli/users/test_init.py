@@ -62,7 +62,6 @@ def test_init_before_the_daemon_starts(tmp_path: Path) -> None:
     assert not ada.identity.exists()
 
 
-@pytest.mark.extended
 def test_identity_cannot_create_second_bus(fresh_daemon: RunningBus, ada: CliUser) -> None:
     arguments = (
         "--url",
@@ -79,7 +78,6 @@ def test_identity_cannot_create_second_bus(fresh_daemon: RunningBus, ada: CliUse
     )
 
 
-@pytest.mark.extended
 def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     assert eve.run_error("init", "eve", "--token-file", "-", stdin=b"A" * 43) == (
@@ -95,7 +93,6 @@ def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None
     assert (fresh_daemon.data_dir / "bootstrap-token").exists()
 
 
-@pytest.mark.extended
 def test_uninitialized_bus_suggests_init(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     eve = CliUser(tmp_path / "eve", fresh_daemon.url)
     eve.run_ok("identity", "new")
@@ -119,7 +116,6 @@ def test_invalid_handle_creates_no_identity(tmp_path: Path, handle: str) -> None
     assert not eve.identity.exists()
 
 
-@pytest.mark.system
 def test_unreachable_daemon(tmp_path: Path) -> None:
     with socket.socket() as reserved:  # bound but not listening: reserves the port and refuses connections
         reserved.bind(("127.0.0.1", 0))
@@ -151,7 +147,6 @@ def test_rejects_invalid_url(tmp_path: Path, url: str) -> None:
     assert "\x1b" not in output
 
 
-@pytest.mark.extended
 def test_rejects_non_http_server(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(20)

@@ -18,7 +18,7 @@ from tests.support.pki import LocalCA
 from unibus._errors import WrongBusError
 from unibus.crypto.invites import DecodedToken, read_token
 
-pytestmark = [pytest.mark.extended, pytest.mark.changes_bus]
+pytestmark = pytest.mark.changes_bus
 
 
 @pytest.fixture(scope="module")
@@ -63,7 +63,6 @@ def test_invite_without_the_right_ca_saves_nothing(admin: CliUser, tmp_path: Pat
     assert not (user.identity.parent / "profiles").exists()
 
 
-@pytest.mark.system
 def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path: Path) -> None:
     user, second = CliUser(tmp_path), invite(ada, "eve-at-work").text
     user.run_ok("join", invite(admin, "eve").text)
@@ -79,7 +78,6 @@ def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path
     assert user.run_error("profile", "use", "work").startswith("there is no profile named work")
 
 
-@pytest.mark.extended
 def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     admin.run_ok("user", "add", "bob", unibus.profiles.new_identity(admin.home / "bob.nk").card())
     assert whoami(admin, "--identity", "bob.nk") == "bob"
@@ -89,7 +87,6 @@ def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
     assert (whoami(admin, "--profile", "bob"), whoami(admin)) == ("bob", "root")
 
 
-@pytest.mark.extended
 def test_save_updates_the_profile_in_use(admin: CliUser, tmp_path: Path) -> None:
     user = CliUser(tmp_path)
     url = user.run_json("join", invite(admin, "max").text, "--profile", "work")[0]["url"]
@@ -143,7 +140,6 @@ def test_other_profiles_keep_their_own_address_and_ca(admin: CliUser, tmp_path: 
     assert "kept the profile direct" in result.err
 
 
-@pytest.mark.extended
 def test_moved_home_and_identity(admin: CliUser, tmp_path: Path) -> None:
     old = CliUser(tmp_path / "old")
     old.run_ok("join", invite(admin, "kim").text)  # saves the CA too

@@ -42,8 +42,6 @@ from unibus.errors import ForbiddenError, NotFoundError, VerificationError
 from unibus.model.api.schemas import HeadView
 from unibus.model.records import DIRECTORY
 
-pytestmark = pytest.mark.extended
-
 BOB = identity("bob")
 RECORDS = "/v1/directory/records"
 
@@ -346,7 +344,6 @@ async def test_delete_succeeds_after_lost_response(
     assert f"DELETE {path}" in servers[1].requests
 
 
-@pytest.mark.system
 async def test_unresponsive_node_is_skipped(servers: list[FakeControlPlane]) -> None:
     async with AsyncExitStack() as stack:
         silent_socket = stack.enter_context(socket.socket())

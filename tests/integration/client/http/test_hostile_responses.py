@@ -32,8 +32,6 @@ from unibus.errors import (
     WrongUrlError,
 )
 
-pytestmark = pytest.mark.extended
-
 BOB = identity("bob")
 RECORDS = "/v1/directory/records"
 

@@ -12,8 +12,6 @@ from tests.support.builders import identity
 from unibus.client._http.api import ControlApi
 from unibus.errors import RateLimitedError
 
-pytestmark = pytest.mark.extended
-
 RECORDS = "/v1/directory/records"
 TIMEOUT = 3.0  # seconds
 

@@ -33,8 +33,6 @@ from unibus.model.bodies import InviteCreate, RoomDelete, RoomRetention, RoomSet
 from unibus.model.records import DIRECTORY, room_log
 from unibus.profiles import accept_rollback
 
-pytestmark = pytest.mark.extended
-
 BOB = identity("bob")
 
 

@@ -13,8 +13,6 @@ from unibus import connect
 from unibus._errors import UnreachableError
 from unibus.errors import UnavailableError
 
-pytestmark = pytest.mark.extended
-
 DIRECTORY = "/v1/directory/records"
 BOB = identity("bob")
 

@@ -90,7 +90,6 @@ async def test_publish_fails_after_disconnect(server: NatsServer, ada: ObservedC
         await ada.client.publish("a", b"lost")
 
 
-@pytest.mark.system
 async def test_slow_link_applies_backpressure(server: NatsServer) -> None:
     async with Proxy(server.port, up=10_000) as proxy:
         url, rooms = f"nats://127.0.0.1:{proxy.port}", frozenset[str]()

@@ -14,8 +14,6 @@ from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION
 from unibus.errors import CertificateRejectedError
 
-pytestmark = pytest.mark.extended
-
 
 class FakeNatsServer:
     """A minimal NATS server that can ignore pings, drop clients and enter lame duck mode."""
@@ -146,7 +144,6 @@ async def test_tls_failure_is_fatal_only_on_all_nodes(harness: FailoverHarness, 
         await harness.manager.acquire()
 
 
-@pytest.mark.system
 async def test_repeated_disconnects_back_off(harness: FailoverHarness) -> None:
     del harness.servers[1]
     server = harness.servers[0]
@@ -159,7 +156,6 @@ async def test_repeated_disconnects_back_off(harness: FailoverHarness) -> None:
     assert times[-1] - times[-2] > 0.4
 
 
-@pytest.mark.system
 async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> None:
     rooms = [f"room {number}" for number in range(2 * MAX_ROOMS_PER_CONNECTION + 50)]
     connections = await asyncio.gather(*map(harness.manager.acquire, rooms))
@@ -175,7 +171,6 @@ async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> No
     assert harness.catch_ups == 1, "the connections overlapped, so no announcement was missed"
 
 
-@pytest.mark.system
 async def test_cycling_through_rooms_needs_few_connections(harness: FailoverHarness) -> None:
     rooms = [f"room {number}" for number in range(MAX_ROOMS_PER_CONNECTION + 50)]
     for room in rooms:

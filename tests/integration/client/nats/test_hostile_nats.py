@@ -20,8 +20,6 @@ from unibus.client._sending.sealer import FrameSealer, SealFunction
 from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose, SealedFrame
 from unibus.errors import UnibusError, UnknownUserError, VerificationError
 
-pytestmark = pytest.mark.extended
-
 BOB = identity("bob")
 
 
@@ -132,7 +130,6 @@ async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
             await outbox.close()
 
 
-@pytest.mark.system
 async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as client:
         outbox = Outbox(context_of(client).connections, "a" * 26, user("bob"), SEALER, timeout=2.0)

@@ -73,7 +73,6 @@ async def test_plaintext_nats_can_be_allowed(world: World, authority: LocalCA) -
         assert not context_of(client).follower.accepts_records, "a network attacker could forge announcements"
 
 
-@pytest.mark.system
 async def test_tls_stripping_reveals_only_client_hello(world: World, authority: LocalCA) -> None:
     async with (
         asyncio.timeout(20),

@@ -188,7 +188,6 @@ async def test_erased_frames_do_not_count_towards_the_size_limit(scenario: Scena
         assert "".join(text[0] for text in await read(room)) == expected
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("restored", [False, True])
 async def test_interrupted_erasure_is_finished_at_start(
     data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restored: bool

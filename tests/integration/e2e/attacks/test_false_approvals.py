@@ -160,7 +160,6 @@ async def test_owner_cannot_delete_a_denial(ops: Ops, changes: dict[str, int]) -
     await assert_withdrawn(ops, question, "A message from bob was deleted")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("attack", ["remove", "demote", "revoke the user", "revoke the device"])
 @pytest.mark.changes_bus
 async def test_voiding_a_denial_lets_no_approval_count(team: Team, attack: str) -> None:
@@ -202,7 +201,6 @@ async def test_denial_under_a_key_that_the_asker_lacks(team: Team) -> None:
     await assert_withdrawn(ops, decision.id, "sealed-key-invalid")
 
 
-@pytest.mark.extended
 async def test_denial_while_the_asker_is_out_of_the_room(team: Team) -> None:
     ops = await Ops.create(team, history="since-join")
     question = await ops.send_question()
@@ -254,7 +252,6 @@ async def test_refusal_just_before_the_closing_wins(ops: Ops, monkeypatch: pytes
     assert texts == ["Approved by bob.", "Not approved after all. Denied by cyd."]
 
 
-@pytest.mark.extended
 async def test_answer_that_is_late_only_by_the_askers_clock(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
     """The approver and the server think that there is time, and the asker has not noticed the deadline yet."""
     monkeypatch.setattr("unibus.client._attention.asker.POLL_INTERVAL", 2)
@@ -396,7 +393,6 @@ async def test_reordered_denial_is_noticed(team: Team, ops: Ops) -> None:
     assert not decision
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("deadline_passes", [False, True])
 async def test_caller_and_room_agree_when_closings_race(
     ops: Ops, monkeypatch: pytest.MonkeyPatch, deadline_passes: bool
@@ -417,7 +413,6 @@ async def test_caller_and_room_agree_when_closings_race(
     assert bool(decision) is ((await ops.closings(question))[0] == "Approved by bob.")
 
 
-@pytest.mark.extended
 async def test_ordinary_use_and_floods_block_nothing(team: Team, ops: Ops) -> None:
     old = await say(ops.bob, "old")
     away = await ops.send_question()

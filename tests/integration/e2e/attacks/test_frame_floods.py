@@ -24,7 +24,7 @@ from unibus.crypto.heads import Head
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.subjects import room_messages
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 FRAMES = 200
 MAX_REQUEST_BYTES = 20_000  # enough to connect and read; one request per frame would take 100,000

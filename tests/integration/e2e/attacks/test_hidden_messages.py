@@ -42,7 +42,6 @@ async def flood(room: Room, kind: str, frames: int, per_frame: int = 1, size: in
         await outbox.flush()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["future", QUEUE_EVENT])
 async def test_flood_is_skipped_and_its_sender_named(
     rooms: tuple[Room, Room], kind: str, monkeypatch: pytest.MonkeyPatch
@@ -89,7 +88,6 @@ async def test_deleted_first_message_does_not_hide_a_flood(
     assert ["bob sent" in rejection.error.message for rejection in rejected] == [True]
 
 
-@pytest.mark.extended
 async def test_search_stops_but_never_with_an_empty_page(
     shared_bus: BusEndpoint, rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -111,7 +109,6 @@ async def test_search_stops_but_never_with_an_empty_page(
         assert ["bob sent" in warning.detail for warning in warnings.active.values()] == [True]
 
 
-@pytest.mark.extended
 async def test_large_messages_count_by_size_and_queue_events_count_less(
     rooms: tuple[Room, Room], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,8 +23,6 @@ from unibus.client._nats.connection import BrokerConnection
 from unibus.model.subjects import room_messages, room_signals
 from unibus.server.daemon.node import Node
 
-pytestmark = pytest.mark.extended
-
 VALID_HEADERS = headers(("X", "y"))
 
 

@@ -87,7 +87,6 @@ async def test_a_login_for_another_bus_cannot_be_relayed(server: Node, endpoint:
     assert "Authorization" in await try_login(port, login_of(foreign_member, auth_token=member.login.token()))
 
 
-@pytest.mark.extended
 async def test_log_leads_a_stock_client_to_its_credentials(node: RunningBus, tmp_path: Path) -> None:
     daemon = await node.launch()
     await node.bootstrap()

@@ -89,7 +89,6 @@ async def test_proxy_changes_the_start_time(
     assert caplog.text.count("before the bot first ran") == 2
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("offset", "reason"), [(-4000, "max_command_age is 3600"), (400, "in the future")])
 @pytest.mark.parametrize("queued", [False, True])
 async def test_command_age(

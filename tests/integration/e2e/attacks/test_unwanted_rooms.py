@@ -39,9 +39,7 @@ async def test_name_resolves_only_after_accepting(endpoint: BusEndpoint) -> None
 LOOKALIKES = ["billing", "biIling", "BILLING", "billing\u2800", "\uff20ada"]
 
 
-@pytest.mark.parametrize(
-    "name", ["b\u0456lling", *(pytest.param(name, marks=pytest.mark.extended) for name in LOOKALIKES)]
-)
+@pytest.mark.parametrize("name", ["b\u0456lling", *LOOKALIKES])
 async def test_lookalike_cannot_be_accepted(endpoint: BusEndpoint, name: str) -> None:
     await endpoint.bootstrap("bob", "mallory")
     async with (

@@ -77,7 +77,6 @@ async def dump_store(node: Node) -> dict[str, Any]:
     }
 
 
-@pytest.mark.system
 async def test_backup_under_load_is_consistent(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob", "eve")
     data = os.urandom(300_000)
@@ -125,7 +124,6 @@ async def _create_rooms(endpoint: BusEndpoint) -> None:
             await ada.create_room(f"room-{number}")
 
 
-@pytest.mark.system
 async def test_idle_backup_restores_identical_state(server: Node, endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap("bob")
     state = tmp_path / "bob.state"
@@ -169,7 +167,6 @@ async def test_client_with_newer_state_detects_the_rollback(endpoint: BusEndpoin
                 pytest.fail("the rollback was not detected")
 
 
-@pytest.mark.system
 async def test_used_signatures_and_bootstrap_token_stay_invalid(
     server: Node, endpoint: RunningBus, tmp_path: Path
 ) -> None:
@@ -267,7 +264,6 @@ async def test_backup_is_admin_only_and_exclusive(server: Node, endpoint: BusEnd
     assert list_names(tmp_path) == ["data", "first"]
 
 
-@pytest.mark.system
 async def test_revocation_aborts_a_running_backup(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
@@ -297,7 +293,6 @@ async def test_damaged_blob_fails_the_backup(endpoint: BusEndpoint, tmp_path: Pa
     assert not (endpoint.data_dir / "backup").exists()
 
 
-@pytest.mark.system
 async def test_crash_during_backup_leaves_no_files(node: RunningBus, tmp_path: Path) -> None:
     daemon = await node.launch()
     await node.bootstrap()
@@ -336,7 +331,6 @@ async def test_restore_rejects_a_locked_or_occupied_directory(endpoint: BusEndpo
 
 
 @pytest.mark.parametrize("moved", [(), ("nats",), ("nats", "blobs"), ("nats", "blobs", "unibus.sqlite3")])
-@pytest.mark.system
 async def test_committed_restore_is_completed_at_startup(
     data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
 ) -> None:
@@ -361,7 +355,6 @@ async def test_interrupted_restore_is_rolled_back_at_startup(data_dir: Path) -> 
         assert not (data_dir / "restoring").exists()
 
 
-@pytest.mark.system
 async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
@@ -378,7 +371,6 @@ async def test_a_used_invite_stays_used(endpoint: BusEndpoint, tmp_path: Path) -
             )
 
 
-@pytest.mark.system
 async def test_restore_revokes_open_invites(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:

@@ -18,7 +18,6 @@ from unibus.server.backup.verify_file import verify_backup
 CRON = first_identity("cron")
 
 
-@pytest.mark.system
 async def test_backs_up_until_revoked(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:

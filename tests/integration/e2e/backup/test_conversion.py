@@ -92,7 +92,6 @@ async def get_status(url: str, headers: dict[str, str]) -> int:
         return response.status
 
 
-@pytest.mark.system
 async def test_in_place_serves_at_once_but_rejects_replays(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
 ) -> None:
@@ -129,7 +128,6 @@ async def test_in_place_serves_at_once_but_rejects_replays(
     await assert_refuses_to_start(options, "was converted to a KV store: use --store kv")
 
 
-@pytest.mark.system
 def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: CliUser, options: Options) -> None:
     before = sorted(options.data_dir.iterdir())
     for flags, reason in (
@@ -187,7 +185,6 @@ async def test_interrupted_conversion_to_external_server(
             await assert_migrated(source_bus, url, tmp_path / "members", authority.ca)
 
 
-@pytest.mark.system
 async def test_too_small_external_server_is_rejected(operator: CliUser, options: Options, tmp_path: Path) -> None:
     config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
     jetstream = f'jetstream {{ store_dir: "{home}/js", sync_interval: always, max_file_store: 6MB }}'

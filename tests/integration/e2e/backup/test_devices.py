@@ -22,8 +22,6 @@ from unibus.errors import UnknownUserError
 from unibus.profiles import recover_profile
 from unibus.server.backup.verify_file import verify_backup
 
-pytestmark = pytest.mark.system
-
 PHONE, STOLEN = identity("bob's phone"), identity("bob's stolen laptop")
 CODE = new_recovery_code()
 TEXTS = ["before the theft", "after the revocation"]
@@ -111,6 +109,7 @@ async def test_backup_signed_by_an_admins_revoked_device_is_rejected(source: Sto
         await restore_backdated(path, tmp_path / "restored")
 
 
+@pytest.mark.root
 async def test_daemon_imports_an_encrypted_backup(source: StoppedBus, node: RunningBus, tmp_path: Path) -> None:
     script = f"age-keygen -o key && age --encrypt -i key -o backup.age {source.backup}"
     assert await (await asyncio.create_subprocess_shell(script, cwd=tmp_path)).wait() == 0

@@ -22,7 +22,7 @@ from tests.support.processes import wait_nats_server_exit
 from unibus.server.daemon.config.broker import parse_url
 from unibus.server.services.state.state_cache import MIGRATION_IN_PROGRESS
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 MESSAGE_BYTES = 500_000
 MESSAGE_COUNT = 80

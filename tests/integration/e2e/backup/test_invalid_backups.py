@@ -217,7 +217,6 @@ def plant_consumer(forgery: Forgery) -> None:
 OTHER_ID = b64u(bytes(32))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "message"),
     [

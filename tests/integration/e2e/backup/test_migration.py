@@ -34,7 +34,7 @@ from unibus.client._http.health import fetch_health
 from unibus.client.setup.bootstrap import create_bus
 from unibus.server.backup.migration_source import export_bus
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 Start = Callable[..., Awaitable[Daemon]]
 NOTHING_TO_IMPORT = "the bus exists, so --import can be removed"

@@ -60,7 +60,6 @@ async def read(room: Room, since: Position) -> tuple[str, int]:
     return "".join(letters), sum(report.sender_id is None for report in reports)
 
 
-@pytest.mark.system
 async def test_readers_continue_after_a_restore(bus: RunningBus, tmp_path: Path) -> None:
     async with bus.connect_as("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
         old = await send(room, "ab")
@@ -81,7 +80,6 @@ async def test_readers_continue_after_a_restore(bus: RunningBus, tmp_path: Path)
     assert "restored from a backup" in result.err
 
 
-@pytest.mark.system
 async def test_positions_survive_repeated_restores(bus: RunningBus, tmp_path: Path) -> None:
     async with bus.connect_as("ada") as ada:
         room = await ada.create_room("ops")
@@ -97,7 +95,6 @@ async def test_positions_survive_repeated_restores(bus: RunningBus, tmp_path: Pa
         assert await read(room, surviving[0]) == ("de", 1)
 
 
-@pytest.mark.system
 async def test_readers_continue_after_a_truncated_store(bus: RunningBus, tmp_path: Path) -> None:
     async with bus.connect_as("ada") as ada:
         room = await ada.create_room("ops")

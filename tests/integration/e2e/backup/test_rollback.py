@@ -33,7 +33,6 @@ from unibus.client._config.identity_file import save_identity
 from unibus.errors import BusRestoredError, UnknownUserError
 from unibus.profiles import RolledBackLog, accept_rollback
 
-pytestmark = pytest.mark.system
 COMMAND = "unibus rollback accept"
 
 

@@ -74,7 +74,6 @@ def flip_message(data_dir: Path) -> None:
     flip_file(next(data_dir.rglob("ROOMS/msgs/1.blk")))
 
 
-@pytest.mark.system
 async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tmp_path: Path) -> None:
     flip_row(data_dir, "entries", rooms[0])
     flip_row(data_dir, "attachments", rooms[1])
@@ -92,7 +91,6 @@ async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tm
         }
 
 
-@pytest.mark.extended
 async def test_damage_seen_in_use_degrades_health_until_verification_passes(rooms: list[str], data_dir: Path) -> None:
     flip_row(data_dir, "entries", rooms[0])
     blobs = damage_blobs(data_dir)
@@ -116,7 +114,6 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
 
 
 @pytest.mark.usefixtures("rooms")
-@pytest.mark.system
 async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Path, tmp_path: Path) -> None:
     flip_message(data_dir)
     async with run_node(data_dir) as (_, ada):
@@ -126,7 +123,6 @@ async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Pa
     assert await verify_backup(tmp_path / "backup", progress=lambda *_: None) == []
 
 
-@pytest.mark.extended
 @pytest.mark.usefixtures("rooms")
 async def test_a_corrupt_database_page_does_not_hide_other_damage(data_dir: Path) -> None:
     path = data_dir / "unibus.sqlite3"

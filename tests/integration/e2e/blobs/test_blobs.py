@@ -25,7 +25,7 @@ from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, Unib
 from unibus.model.api.schemas import UploadView
 from unibus.model.blobs import BlobManifest
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 SIZES = [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 9_000_000]
 CIPHERTEXT = os.urandom(1000)

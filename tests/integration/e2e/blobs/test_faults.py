@@ -26,8 +26,6 @@ from unibus.crypto.blobs import COMMITMENT_BYTES, plaintext_size, sealed_size
 from unibus.errors import InvalidInputError
 from unibus.model.api.schemas import BlobBegin, UploadView
 
-pytestmark = pytest.mark.extended
-
 SIZE = 3 * PART_SIZE
 ONE_PART = plaintext_size(part_offset(1))
 """One part in plaintext bytes, which is what progress callbacks count."""
@@ -98,7 +96,6 @@ async def scenario(node: RunningBus, tmp_path: Path) -> AsyncIterator[Scenario]:
     [(ONE_PART, [ONE_PART * (1 + more) for more in range(MAX_UNACKED_PARTS + 1)]), (SIZE, [SIZE])],
     ids=["after the first part", "after the last"],
 )
-@pytest.mark.system
 async def test_interrupted_upload_resumes(
     scenario: Scenario, tmp_path: Path, abort_at: int, resume_offsets: list[int]
 ) -> None:
@@ -114,7 +111,6 @@ async def test_interrupted_upload_resumes(
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
-@pytest.mark.system
 async def test_completed_upload_is_not_resent(scenario: Scenario, tmp_path: Path) -> None:
     resume, resume_copy, progress = tmp_path / "resume", tmp_path / "aside", AbortingProgress()
 
@@ -130,7 +126,6 @@ async def test_completed_upload_is_not_resent(scenario: Scenario, tmp_path: Path
     assert [info.id for info in await scenario.room.blobs()] == [blob]
 
 
-@pytest.mark.system
 async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path: Path) -> None:
     resume = tmp_path / "resume"
     with pytest.raises(TransferAbortedError):
@@ -144,7 +139,6 @@ async def test_changed_file_restarts_with_a_new_key(scenario: Scenario, tmp_path
 
 
 @pytest.mark.parametrize("foreign_bytes", [COMMITMENT_BYTES, pytest.param(PART_SIZE, marks=pytest.mark.slow)])
-@pytest.mark.system
 async def test_upload_restarts_if_the_server_has_different_bytes(
     scenario: Scenario, tmp_path: Path, foreign_bytes: int
 ) -> None:
@@ -179,7 +173,6 @@ async def test_file_modified_during_upload_is_rejected(scenario: Scenario) -> No
 
 
 @pytest.mark.parametrize("method", ["kill", pytest.param("stop", marks=pytest.mark.slow)])
-@pytest.mark.system
 async def test_transfers_survive_a_daemon_restart(
     scenario: Scenario, node: RunningBus, tmp_path: Path, method: str
 ) -> None:
@@ -213,7 +206,6 @@ async def test_upload_survives_an_outage_longer_than_the_request_timeout(scenari
         assert [blob.id for blob in await room.blobs()] == [blob_id]
 
 
-@pytest.mark.system
 async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) -> None:
     blob = (await scenario.room.put_blob(scenario.source, "x")).id
     with pytest.raises(TransferAbortedError):
@@ -226,7 +218,6 @@ async def test_interrupted_download_resumes(scenario: Scenario, tmp_path: Path) 
     assert list_names(tmp_path) == ["data", "source", "target"]
 
 
-@pytest.mark.system
 async def test_corrupted_partial_download_is_detected(scenario: Scenario, tmp_path: Path) -> None:
     blob = (await scenario.room.put_blob(scenario.source, "x")).id
     with pytest.raises(TransferAbortedError):
@@ -239,7 +230,6 @@ async def test_corrupted_partial_download_is_detected(scenario: Scenario, tmp_pa
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
-@pytest.mark.system
 async def test_full_server_disk_discards_the_upload(scenario: Scenario, tmp_path: Path) -> None:
     pid = scenario.daemon.process.pid
     limits = resource.prlimit(pid, resource.RLIMIT_FSIZE)

@@ -8,8 +8,6 @@ import pytest
 from tests.support.bus import RunningBus
 from unibus.errors import QuotaExceededError, TooLargeError
 
-pytestmark = pytest.mark.extended
-
 
 async def test_limits_are_enforced_and_deletion_frees_quota(node: RunningBus) -> None:
     await node.launch("--blob-max-size=100K", "--blob-quota-per-user=200K", "--blob-quota-total=350K")

@@ -22,7 +22,7 @@ from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import VerificationError
 from unibus.model.blobs import manifest_purpose
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 CONTENT = b"x"
 ManifestFactory = Callable[[str], str]

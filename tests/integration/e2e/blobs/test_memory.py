@@ -58,7 +58,6 @@ async def measure_round_trip(node: RunningBus, tmp_path: Path, size: int) -> int
     return peak_rss(daemon.process.pid)
 
 
-@pytest.mark.system
 async def test_256_mib_blob(node: RunningBus, tmp_path: Path) -> None:
     assert await measure_round_trip(node, tmp_path, 256 * 2**20) < MAX_MEMORY
 

@@ -43,7 +43,6 @@ async def store_and_fetch(proxy: UploadProxy, source: Path) -> Path:
     return target
 
 
-@pytest.mark.system
 async def test_client_falls_back_to_sequential_parts(daemon: Daemon, source: Path) -> None:
     async with upload_proxy(daemon.url, allow_parallel=False) as proxy:
         target = await store_and_fetch(proxy, source)
@@ -52,7 +51,6 @@ async def test_client_falls_back_to_sequential_parts(daemon: Daemon, source: Pat
     assert 1 <= proxy.rejected <= 4  # the parts in flight in two attempts, before the fallback
 
 
-@pytest.mark.system
 async def test_acknowledged_parts_survive_a_crash(daemon: Daemon, node: RunningBus, source: Path) -> None:
     kills: list[tuple[int, int]] = []
     async with upload_proxy(daemon.url) as proxy:

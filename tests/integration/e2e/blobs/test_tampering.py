@@ -17,7 +17,7 @@ from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
 from unibus.errors import InvalidInputError, NotFoundError
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 Tamper = Callable[[Path, Path], None]

@@ -6,7 +6,6 @@ from typing import Any
 
 import aiohttp
 import nats
-import pytest
 
 from tests.support.bus import RunningBus
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
@@ -15,8 +14,6 @@ from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.errors import NotFoundError
 from unibus.model.bodies import UserRevoke
 from unibus.model.subjects import events
-
-pytestmark = pytest.mark.extended
 
 
 async def fetch_posture(endpoint: BusEndpoint) -> dict[str, Any]:

@@ -27,8 +27,6 @@ from unibus.client._http.health import fetch_health
 from unibus.client._http.tls import create_tls_context
 from unibus.model.subjects import inbox_prefix
 
-pytestmark = pytest.mark.extended
-
 ADA = identity("ada")
 
 
@@ -113,7 +111,6 @@ async def wait_for_events(daemon: Daemon, event: str, count: int) -> None:
     await eventually(lambda: sum(entry["event"] == event for entry in daemon.log) >= count)
 
 
-@pytest.mark.system
 async def test_renewal_applies_to_new_handshakes_and_keeps_connections(daemon: Daemon, authority: LocalCA) -> None:
     context = create_tls_context(authority.ca)
     before = await listener_certificates(daemon, context)

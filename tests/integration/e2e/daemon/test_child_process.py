@@ -155,7 +155,6 @@ def non_private_files(data_dir: Path) -> dict[str, str]:
     return {str(path): oct(mode) for path, mode in modes.items() if mode & 0o077}
 
 
-@pytest.mark.system
 async def test_arguments_environment_and_file_modes_expose_no_secrets(node: RunningBus, data_dir: Path) -> None:
     umask = os.umask(0)  # the most permissive umask
     try:
@@ -189,7 +188,6 @@ def core_limits(pid: int) -> list[str]:
     return next(line for line in lines if line.startswith("Max core file size")).split()[4:6]
 
 
-@pytest.mark.system
 async def test_core_dumps_are_disabled(node: RunningBus) -> None:
     """A core dump would write keys and in-flight requests to disk."""
     daemon = await node.launch(launcher=spawn)

@@ -28,7 +28,7 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
 from unibus.errors import UnknownUserError
 
-pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
+pytestmark = pytest.mark.deadlines("real")
 
 DEFAULT_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the default; overrides the helper's free port
 
@@ -86,7 +86,6 @@ async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, externa
         assert not (data_dir / "run").exists()
 
 
-@pytest.mark.system
 async def test_invite_carries_the_private_ca_of_the_external_server(tmp_path: Path, data_dir: Path) -> None:
     authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
     tls = 'tls {{ cert_file: "{}", key_file: "{}", handshake_first: true }}'.format(*authority.server())
@@ -101,7 +100,6 @@ async def test_invite_carries_the_private_ca_of_the_external_server(tmp_path: Pa
         await run(bob, "send", "ops", "hello")
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("scheme", ["nats", "tls"])
 async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, data_dir: Path, scheme: str) -> None:
     authority, home = LocalCA(tmp_path / "pki"), tmp_path / "operator"
@@ -135,7 +133,6 @@ async def test_relay_survives_a_crash_and_ends_on_revocation(tmp_path: Path, dat
                     await context_of(bob).connections.acquire()
 
 
-@pytest.mark.system
 async def test_recovers_from_a_server_crash(data_dir: Path, external: NatsServer) -> None:
     async with run_daemon(data_dir, external.url) as daemon, asyncio.timeout(2 * TIMEOUT):
         endpoint = BusEndpoint(daemon.url, data_dir)
@@ -231,7 +228,6 @@ async def test_tls_to_the_external_server(tmp_path: Path, data_dir: Path) -> Non
 
 
 @pytest.mark.parametrize("emptied", [True, False])
-@pytest.mark.system
 async def test_restore_requires_clearing_the_external_stream(
     tmp_path: Path, data_dir: Path, external: NatsServer, *, emptied: bool
 ) -> None:

@@ -27,8 +27,6 @@ from unibus.server.daemon.config.options import parse_bind
 from unibus.server.data_dir import DataDir
 from unibus.server.store.sqlite.files import create_private
 
-pytestmark = pytest.mark.extended
-
 ADA, EVE = identity("ada"), identity("eve")
 
 
@@ -77,7 +75,6 @@ async def test_only_one_concurrent_bootstrap_succeeds(node: RunningBus) -> None:
 
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT], ids=["term", "int"])
-@pytest.mark.system
 async def test_signal_causes_a_clean_shutdown(node: RunningBus, data_dir: Path, signum: signal.Signals) -> None:
     daemon = await node.launch(launcher=spawn)
     await node.bootstrap("bob")
@@ -161,7 +158,6 @@ async def test_environment_sets_options_except_version(data_dir: Path) -> None:
     assert "--routes requires --cluster-name" in last_line(stderr)
 
 
-@pytest.mark.system
 async def test_initialized_kv_node_prints_no_bootstrap_hint(node: RunningBus) -> None:
     first = await node.launch("--store", "kv")
     await first.wait_for_log("this bus has no users yet")
@@ -233,7 +229,6 @@ async def test_corrupt_store_is_reported(corrupt_data_dir: Path) -> None:
     assert nats_server_pids(corrupt_data_dir) == []
 
 
-@pytest.mark.system
 def test_unreadable_store_is_reported(data_dir: Path) -> None:
     store = data_dir / "unibus.sqlite3"
     with DataDir(data_dir):

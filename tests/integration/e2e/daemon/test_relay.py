@@ -35,7 +35,7 @@ from unibus.errors import UnknownUserError
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.http.routes.relay import IDLE_MESSAGE_BURST, MAX_MESSAGE_BYTES
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module"), pytest.mark.deadlines("real")]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.deadlines("real")]
 PROXY = "127.0.0.2"
 HTTP_CONNECTIONS = 12
 

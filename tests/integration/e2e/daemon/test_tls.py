@@ -33,8 +33,6 @@ from unibus.client.setup.bootstrap import create_bus
 from unibus.errors import CertificateRejectedError, InvalidInputError
 from unibus.model.subjects import inbox_prefix
 
-pytestmark = pytest.mark.extended
-
 
 @dataclass(frozen=True)
 class TlsNode:
@@ -284,7 +282,6 @@ def exposed_bytes(daemon: Daemon) -> bytes:
     )
 
 
-@pytest.mark.system
 async def test_private_key_is_not_exposed(node: RunningBus, authority: LocalCA) -> None:
     daemon = await node.launch(*tls_flags(authority.server()), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]

@@ -22,8 +22,6 @@ from unibus.server.http.routes import admin
 from unibus.server.services import usage
 from unibus.server.services.interfaces import MessageUsage
 
-pytestmark = pytest.mark.extended
-
 
 async def test_rooms_are_listed_largest_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with run_bus(tmp_path, users=["ada", "bob"]) as bus:

@@ -10,8 +10,6 @@ from unibus.admin import new_recovery_code
 from unibus.errors import LimitReachedError
 from unibus.server.services.limits.record_quota import RecordLimits
 
-pytestmark = pytest.mark.extended
-
 
 async def test_owner_repairs_after_the_quota_is_spent(tmp_path: Path) -> None:
     async with run_bus(tmp_path / "data", records=RecordLimits(records=25)) as endpoint:

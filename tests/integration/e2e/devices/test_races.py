@@ -130,7 +130,6 @@ async def test_spares_from_before_and_during_a_revocation_do_not_survive(
     assert device_names(theft.owner) == ["second", "tablet"]
 
 
-@pytest.mark.extended
 async def test_recovery_after_the_thief_has_used_up_every_limit(bus: RunningBus, theft: Theft) -> None:
     thief, key = theft.thief, await create_recovery_key(theft.owner)
     await thief.devices.revoke("second")
@@ -162,7 +161,6 @@ async def test_thief_who_keeps_appending_cannot_starve_a_recovery(
         assert device_names(recovery) == ["recovered"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("action", ["remove", "demote", "revoke", "lock"])
 async def test_member_who_keeps_appending_cannot_starve_their_removal(
     bus: RunningBus, admin: Client, theft: Theft, action: str, monkeypatch: pytest.MonkeyPatch

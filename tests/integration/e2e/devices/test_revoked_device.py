@@ -193,7 +193,6 @@ async def test_manifest_is_rejected(theft: Theft, monkeypatch: pytest.MonkeyPatc
     assert ["a device that was not active" in error for error in errors] == [True]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("first", [True, False], ids=["first", "later"])
 async def test_backup_is_rejected(bus: RunningBus, admin: Client, tmp_path: Path, first: bool) -> None:
     async with stage_theft(admin, bus.url, bus.url, first=first, role="admin") as theft:

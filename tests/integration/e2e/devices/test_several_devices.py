@@ -111,7 +111,6 @@ async def test_requests_work_both_ways_across_a_rekey(admin: Client, theft: Thef
     await exchange()
 
 
-@pytest.mark.extended
 async def test_idle_device_declines_a_request_only_if_it_is_the_only_one(theft: Theft) -> None:
     await theft.owner.devices.set_recovery_code(new_recovery_code())
     async with listen_for_signals(theft.owner_room):

@@ -16,8 +16,6 @@ from unibus.errors import LimitReachedError
 from unibus.model.api.health import Health
 from unibus.server.services.limits.record_quota import RecordLimits
 
-pytestmark = pytest.mark.extended
-
 QUOTA = 100_000
 
 

@@ -26,8 +26,6 @@ from tests.support.nats_server import write_script, write_server_wrapper
 from tests.support.processes import TIMEOUT, kill_nats_server, nats_server_pids, wait_nats_server_exit
 from unibus.server.broker.process import binary
 
-pytestmark = pytest.mark.extended
-
 FAULTS = pytest.mark.faults
 
 
@@ -85,7 +83,6 @@ async def test_slow_broker_startup_is_tolerated(node: RunningBus, tmp_path: Path
     "replacement",
     ["another program", *(pytest.param(x, marks=FAULTS) for x in ("nothing", "an old server", "no program"))],
 )
-@pytest.mark.system
 @pytest.mark.deadlines("real")  # a login during the restart must fail before the client gives up
 async def test_daemon_exits_if_the_binary_stays_invalid(node: RunningBus, tmp_path: Path, replacement: str) -> None:
     path = tmp_path / "nats-server"
@@ -191,7 +188,6 @@ def remove_all(data_dir: Path) -> None:
         pytest.param(remove_all, marks=FAULTS),
     ],
 )
-@pytest.mark.system
 async def test_message_loss_is_reported_until_acknowledged(node: RunningBus, damage: Callable[[Path], None]) -> None:
     """nats-server itself reports healthy after such a loss."""
     first: Daemon = await node.launch()
@@ -211,7 +207,6 @@ async def test_message_loss_is_reported_until_acknowledged(node: RunningBus, dam
     assert is_healthy(await get_health(await node.launch()))
 
 
-@pytest.mark.system
 async def test_recoverable_metadata_damage_is_not_a_loss(node: RunningBus) -> None:
     first: Daemon = await node.launch()
     await populate_bus(first)

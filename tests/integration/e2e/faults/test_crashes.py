@@ -33,7 +33,6 @@ async def test_daemon_crash_under_load(node: RunningBus) -> None:
         assert [user.handle for user in await ada.users()] == ["ada", "bob"]
 
 
-@pytest.mark.system
 @pytest.mark.deadlines("real")
 async def test_removal_during_a_broker_outage_takes_effect(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")

@@ -27,8 +27,6 @@ from unibus.server.broker.stream import retention
 from unibus.server.broker.stream.sender_purge import PURGE_FILE
 from unibus.server.store.jetstream import JetStream
 
-pytestmark = pytest.mark.extended
-
 
 async def read_texts(bus: BusEndpoint) -> list[str]:
     async with bus.connect_as("bob") as bob:

@@ -40,7 +40,6 @@ async def send_all(room: Room) -> list[Position]:
     ],
     ids=str,
 )
-@pytest.mark.system
 async def test_each_message_is_stored_once_and_in_order(
     server: Node, endpoint: BusEndpoint, kind: FrameAction, indexes: set[int]
 ) -> None:
@@ -94,7 +93,6 @@ async def test_rate_limited_frame_is_retried_after_the_requested_delay(server: N
         assert all(later - earlier > 0.39 for earlier, later in pairwise(attempts[:3]))
 
 
-@pytest.mark.system
 async def test_rejections_name_the_limit_and_leave_no_gap(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     cases: list[tuple[list[FrameAction], type[UnibusError], str]] = [
@@ -169,7 +167,6 @@ async def test_failed_send_is_not_reported_as_a_gap(
             assert reader.rejected == []
 
 
-@pytest.mark.system
 async def test_frame_is_not_retried_after_the_deduplication_window(server: Node, endpoint: BusEndpoint) -> None:
     """A laptop suspends before the acknowledgement arrives. A retry after it resumes could store a duplicate."""
     await endpoint.bootstrap()

@@ -13,7 +13,6 @@ from unibus.profiles import new_identity
 from unibus.server.services.limits import reserve
 
 
-@pytest.mark.system
 async def test_bot_handles_a_message_again(
     endpoint: BusEndpoint, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -39,7 +39,6 @@ async def test_messages_sent_during_an_outage_arrive(node: RunningBus) -> None:
             ]
 
 
-@pytest.mark.system
 async def test_responder_survives_a_daemon_crash(node: RunningBus) -> None:
     daemon = await node.launch()
     await node.bootstrap("bob")

@@ -13,7 +13,6 @@ from unibus import connect, retry_outages
 from unibus.errors import UnavailableError
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("outcome_unknown", [False, True], ids=["first key", "lost acknowledgement"])
 async def test_send_fails_and_can_be_repeated(endpoint: BusEndpoint, *, outcome_unknown: bool) -> None:
     await endpoint.bootstrap()
@@ -39,7 +38,6 @@ async def test_send_fails_and_can_be_repeated(endpoint: BusEndpoint, *, outcome_
         assert [message.text for message in await room.history()] == ["alert"]
 
 
-@pytest.mark.system
 async def test_history_gives_up_but_following_does_not(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:

@@ -84,7 +84,6 @@ async def assert_messages_survive(daemon: Daemon, kills: int) -> None:
     assert [entry["reason"] for entry in outages] == ["nats-server was killed by signal 9"] * kills
 
 
-@pytest.mark.system
 async def test_messages_survive_two_kills(node: RunningBus) -> None:
     await assert_messages_survive(await node.launch(), 2)
 
@@ -96,7 +95,6 @@ async def test_messages_survive_ten_kills(node: RunningBus) -> None:
 
 
 @pytest.mark.parametrize("history", ["shared", "since-join"])
-@pytest.mark.system
 async def test_member_added_under_load_sees_no_gaps_or_duplicates(node: RunningBus, history: History) -> None:
     await node.launch()
     stop = asyncio.Event()

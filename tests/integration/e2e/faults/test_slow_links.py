@@ -17,7 +17,6 @@ MESSAGE_COUNT = 160  # five seconds at this rate
 STALL_TIMEOUT = 3.0  # seconds without an acknowledgement
 
 
-@pytest.mark.system
 async def test_slow_upload_does_not_reconnect_or_resend(server: Node, endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap()
     async with (

@@ -71,7 +71,6 @@ async def test_rejoining_a_since_join_room_hides_missed_messages(endpoint: BusEn
             assert await bob_reader.wait_for(2) == ["before", "after"]
 
 
-@pytest.mark.system
 async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
     async with (
@@ -156,7 +155,6 @@ async def test_no_follow_finishes_in_an_empty_room(endpoint: BusEndpoint) -> Non
         assert [message.text async for message in room.messages("start", follow=False)] == ["one"]
 
 
-@pytest.mark.system
 @pytest.mark.deadlines("real")  # a login during the restart must fail before the client gives up
 async def test_no_follow_resumes_after_a_reconnect(node: RunningBus, data_dir: Path) -> None:
     await node.launch()

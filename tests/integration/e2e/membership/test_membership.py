@@ -38,7 +38,6 @@ async def test_invite_is_single_use(endpoint: BusEndpoint, tmp_path: Path) -> No
     assert b64u(token.key.seed).encode() not in endpoint.bytes_on_disk()
 
 
-@pytest.mark.system
 async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
@@ -145,7 +144,6 @@ async def test_leaving_rotates_the_key_before_the_next_message(endpoint: BusEndp
         assert bob_room.members == {"bob": "owner"}
 
 
-@pytest.mark.system
 async def test_member_can_take_over_from_a_revoked_owner(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd", "dan")
     async with (

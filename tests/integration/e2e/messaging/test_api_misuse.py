@@ -19,8 +19,6 @@ from unibus.client.messages import Message, Receipt
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, NoRespondersError, ReplyTimeoutError
 from unibus.server.daemon.node import Node
 
-pytestmark = pytest.mark.extended
-
 
 async def test_idle_client_resolves_current_handles(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "cyd")
@@ -78,7 +76,6 @@ async def test_request_resolves_a_member_added_while_disconnected(endpoint: BusE
             await bob_room.request("cyd", "at once", timeout=0.0)
 
 
-@pytest.mark.system
 async def test_concurrent_changes_do_not_conflict(server: Node, endpoint: BusEndpoint) -> None:
     names = [f"user-{number}" for number in range(40)]
     await endpoint.bootstrap()

@@ -14,8 +14,6 @@ from tests.support.proxies import Proxy, ProxyState
 from unibus import Client, Room
 from unibus._errors import BrokerUnavailableError, UnreachableError
 
-pytestmark = pytest.mark.extended
-
 Operation = Callable[[Client, Room], Awaitable[object]]
 
 
@@ -82,7 +80,6 @@ async def test_cancelled_close_still_stops_all_tasks(node: RunningBus) -> None:
     assert asyncio.all_tasks() == before
 
 
-@pytest.mark.system
 async def test_close_stops_retrying_operations(node: RunningBus, data_dir: Path, tmp_path: Path) -> None:
     await node.launch()
     await node.bootstrap("bob")

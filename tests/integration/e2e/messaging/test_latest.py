@@ -21,7 +21,7 @@ from unibus.model.api.schemas import LatestPage
 from unibus.server.broker.stream import latest
 from unibus.server.store.jetstream import JetStream
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 Clients = dict[str, Client]
 Rooms = dict[str, Room]

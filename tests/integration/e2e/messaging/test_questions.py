@@ -118,7 +118,6 @@ async def test_denial_overrides_a_closing_as_expired(ops: Ops) -> None:
     assert (await ops.ada.wait_for_decision(question)).status == "refused"
 
 
-@pytest.mark.extended
 async def test_denial_is_read_once_the_network_is_back(ops: Ops, monkeypatch: pytest.MonkeyPatch) -> None:
     failures: list[None] = []
 
@@ -161,7 +160,6 @@ async def test_cancelling_before_the_acknowledgement_withdraws(ops: Ops, monkeyp
     assert await ops.closings((await wait_for_text(ops.bob, "Too quick?")).id) == ["Withdrawn."]
 
 
-@pytest.mark.extended
 async def test_ctrl_c_withdraws(team: Team, ops: Ops) -> None:
     arguments = team.bus.url, identity("ada").seed, ops.ada.id
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", BLOCKING_ASKER, *arguments)
@@ -216,7 +214,6 @@ async def test_blocking_api(team: Team, ops: Ops) -> None:
     assert await call
 
 
-@pytest.mark.extended
 async def test_handlers_may_wait_longer_than_their_timeout(team: Team, tmp_path: Path) -> None:
     ops, limit = await Ops.create(team), 1.5
     bot, bot_ready, queue_ready = Bot(rooms=[ops.ada.id], handler_timeout=limit), asyncio.Event(), asyncio.Event()

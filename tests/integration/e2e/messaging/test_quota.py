@@ -20,7 +20,6 @@ async def send_forever(room: Room) -> None:
         await room.send("more")
 
 
-@pytest.mark.system
 async def test_quota_blocks_sending_until_retention_frees_space(data_dir: Path) -> None:
     small_store = NatsLimits(store=STORE_SIZE)
     async with run_bus(data_dir, nats_limits=small_store) as endpoint, asyncio.timeout(TIMEOUT):

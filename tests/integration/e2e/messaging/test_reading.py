@@ -115,7 +115,6 @@ async def test_history_omits_messages_from_before_joining(bus: BusEndpoint, ada:
         assert [message.text for message in await (await bob.room(room.id)).history(2)] == ["later"]
 
 
-@pytest.mark.extended
 async def test_read_since_time(room: Room) -> None:
     await room.send("old")
     await asyncio.sleep(0.002)  # times are sent in milliseconds

@@ -10,7 +10,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, state_of
 from unibus.client.messages import Position
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(loop_scope="module")

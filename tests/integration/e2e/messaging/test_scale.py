@@ -72,7 +72,6 @@ async def test_login_size_depends_on_requested_rooms_and_is_limited(member: Many
 
 
 @pytest.mark.parametrize("revocation", REVOCATIONS)
-@pytest.mark.system
 async def test_revocation_disconnects_on_a_busy_bus(tmp_path: Path, revocation: str) -> None:
     async with busy_bus(tmp_path, others=50, victims=2) as setup:
         assert len(setup.victims) == 2

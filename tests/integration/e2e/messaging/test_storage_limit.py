@@ -11,8 +11,6 @@ from tests.support.clients import TIMEOUT
 from unibus._errors import StorageUnavailableError
 from unibus.server.daemon.config.broker import NatsLimits
 
-pytestmark = pytest.mark.extended
-
 STORE_SIZE, MESSAGE_SIZE = 4 << 20, 500_000
 
 

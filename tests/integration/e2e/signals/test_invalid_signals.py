@@ -40,8 +40,6 @@ from unibus.crypto.frames import (
 from unibus.crypto.roomkey import derive_pairwise_key
 from unibus.model.subjects import ALL, room_messages, room_signals
 
-pytestmark = pytest.mark.extended
-
 
 @dataclass
 class Scenario:

@@ -23,8 +23,6 @@ from unibus.errors import (
     UnknownUserError,
 )
 
-pytestmark = pytest.mark.extended
-
 
 async def test_signals_are_delivered_and_not_stored(endpoint: BusEndpoint) -> None:
     await endpoint.bootstrap("bob", "rex", "eve")

@@ -45,8 +45,6 @@ from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey
 from unibus.server.store.interface import Append, Entry
 
-pytestmark = pytest.mark.extended
-
 STOPPED_AT, NOW = SIGNED_AT + 10, SIGNED_AT + 20
 FRAMES = b"stream snapshot"
 STREAM_STATE = StreamState(3, 99, 1, 3)

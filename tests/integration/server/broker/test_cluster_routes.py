@@ -18,8 +18,6 @@ from tests.support.pki import LocalCA
 from tests.support.polling import eventually
 from unibus.server.broker.settings.cluster import ROUTE_USER, BrokerClusterOptions
 
-pytestmark = pytest.mark.extended
-
 CLOSED = "closed"
 SPECIAL_CHARACTERS = 'a"b:c@d/e?f#g%h&i\\j $k{l}'
 

@@ -3,8 +3,6 @@
 import asyncio
 import contextlib
 
-import pytest
-
 from tests.support.broker.harness import ROOM, BrokerHarness
 from unibus._errors import BrokerUnavailableError
 from unibus._nats_compat import HardenedClient
@@ -13,7 +11,6 @@ from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.system_connections import SystemConnections
 
 
-@pytest.mark.system
 async def test_concurrent_deletions_hide_no_name(harness: BrokerHarness) -> None:
     names = [f"c{number:04}" for number in range(1500)]
     client = await harness.broker.supervisor.connect()

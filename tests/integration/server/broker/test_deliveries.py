@@ -21,8 +21,6 @@ from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
 from unibus.server.broker.process.config import MAX_PENDING
 
-pytestmark = pytest.mark.extended
-
 
 def _code(response: dict[str, object]) -> object:
     error = response["error"]
@@ -152,7 +150,6 @@ async def test_malformed_request_is_rejected(harness: BrokerHarness, request_: o
         assert _code(await alice_conn.request_delivery(request_)) == "invalid-input"
 
 
-@pytest.mark.system
 async def test_delivery_limit_is_per_user(harness: BrokerHarness) -> None:
     alice, bob = harness.member(ROOM), harness.member(ROOM)
     async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
@@ -223,7 +220,6 @@ async def _open(connection: MemberConnection) -> dict[str, object]:
     return await connection.request_delivery({"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0})
 
 
-@pytest.mark.system
 async def test_a_slow_reader_gets_everything_in_order(harness: BrokerHarness) -> None:
     """The backlog exceeds `MAX_PENDING`, so flow control has to work across accounts."""
     count, batch_size = 360, 20

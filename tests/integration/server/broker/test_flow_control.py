@@ -5,8 +5,6 @@ import json
 from pathlib import Path
 from urllib.request import urlopen
 
-import pytest
-
 from tests.support.store.kv_servers import TIMEOUT, jetstream, run_servers
 from unibus._util.tasks import cancel_tasks
 from unibus.server.broker.ingest.flow_control import WINDOW_MESSAGES, WINDOW_SECONDS, forward_flow_control
@@ -14,7 +12,6 @@ from unibus.server.broker.ingest.flow_control import WINDOW_MESSAGES, WINDOW_SEC
 SUBJECT = "$JS.FC.ROOMS.a.b"
 
 
-@pytest.mark.system
 async def test_subscription_is_kept_while_idle_and_replaced_after_a_flood(tmp_path: Path) -> None:
     with run_servers(tmp_path, 1) as (server,):
 

@@ -127,7 +127,7 @@ async def test_unread_frames_of_a_revoked_device_are_discarded(harness: BrokerHa
         assert (await other_device.publish())["seq"] == 1
 
 
-@pytest.mark.system
+@pytest.mark.root
 async def test_frames_share_syncs(harness: BrokerHarness, senders: list[MemberConnection], tmp_path: Path) -> None:
     frames = new_frames(senders * USER_IN_FLIGHT.frames)
     async with trace_nats_server(tmp_path, tmp_path / "trace", "--trace=fsync,fdatasync,openat"):
@@ -136,7 +136,7 @@ async def test_frames_share_syncs(harness: BrokerHarness, senders: list[MemberCo
     assert 0 < len(syncs) < len(frames) / 6
 
 
-@pytest.mark.system
+@pytest.mark.root
 @pytest.mark.parametrize("is_room_removal", [True, False])
 async def test_removal_rejects_a_frame_that_waits_for_the_next_group(
     harness: BrokerHarness, senders: list[MemberConnection], tmp_path: Path, is_room_removal: bool

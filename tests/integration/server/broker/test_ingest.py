@@ -37,12 +37,10 @@ from unibus.server.broker.ingest.fair_queue import USER_PENDING
 from unibus.server.broker.process.config import MAX_PENDING
 from unibus.server.broker.settings.options import BusAuth
 
-pytestmark = pytest.mark.extended
-
 NO_HEADERS = b"NATS/1.0\r\n\r\n"
 
 
-@pytest.fixture(params=["embedded", "external", pytest.param("cluster", marks=pytest.mark.system)])
+@pytest.fixture(params=["embedded", "external", "cluster"])
 async def nodes(
     request: pytest.FixtureRequest, tmp_path: Path, start_harness: StartHarness
 ) -> AsyncIterator[list[BrokerHarness]]:
@@ -128,7 +126,6 @@ async def test_reply_subjects_and_headers_have_no_effect(nodes: list[BrokerHarne
     assert not [entry for node in nodes for entry in node.log.entries if entry["level"] == "error"]
 
 
-@pytest.mark.system
 async def test_breaking_the_members_route_does_not_affect_stored_messages(tmp_path: Path) -> None:
     """Nothing here retries, so one frame, acknowledgement or delivery lost with the route fails the test."""
     async with three_brokers(tmp_path) as cluster:
@@ -244,7 +241,6 @@ async def test_flood_does_not_displace_other_users_frames(harness: BrokerHarness
         assert await (await reader.read(OTHER_ROOM)).bodies(1) == [b"hello"]
 
 
-@pytest.mark.system
 async def test_banning_a_user_keeps_a_shared_connection_open(harness: BrokerHarness) -> None:
     async with AsyncExitStack() as stack:
         senders = [

@@ -21,8 +21,6 @@ from unibus.server.broker.cluster.peers import (
 )
 from unibus.server.broker.system_connections import SystemConnections
 
-pytestmark = pytest.mark.extended
-
 LOG = "directory"
 UNCONFIRMED = "node did not confirm a removal"
 
@@ -142,7 +140,6 @@ async def test_unreachable_peer_is_awaited_only_once(group: PeerGroup) -> None:
     assert [entry["event"] for entry in group.log.entries] == [UNCONFIRMED]
 
 
-@pytest.mark.system
 async def test_unresponsive_peer_is_skipped_until_it_responds(group: PeerGroup) -> None:
     one, _ = await group.add("one")
     _, two = await group.add("two")

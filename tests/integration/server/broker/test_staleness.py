@@ -2,13 +2,9 @@
 
 from pathlib import Path
 
-import pytest
-
 from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, build_broker, can_connect
 from unibus.server.broker.connections.staleness import STALE_TIMEOUT
 from unibus.server.broker.settings.options import BrokerOptions
-
-pytestmark = pytest.mark.extended
 
 
 async def test_stale_node_disconnects_members(tmp_path: Path) -> None:

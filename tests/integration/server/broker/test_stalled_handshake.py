@@ -14,10 +14,10 @@ from tests.support.pki import LocalCA
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.system_connections import SystemConnections
 
-pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
+pytestmark = pytest.mark.deadlines("real")
 
 
-@pytest.mark.parametrize("is_read", [False, pytest.param(True, marks=pytest.mark.system)])
+@pytest.mark.parametrize("is_read", [False, True])
 async def test_plaintext_greeting_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_read: bool) -> None:
     authority, loop, stalls = LocalCA(tmp_path), asyncio.get_running_loop(), list[object]()
     start_tls = loop.start_tls

@@ -16,8 +16,6 @@ from unibus.server.broker.connections.traffic import MESSAGE_BURST
 from unibus.server.daemon.node import Node
 from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
-pytestmark = pytest.mark.extended
-
 TOKEN = "t" * 22
 ROOM = "a" * 26
 

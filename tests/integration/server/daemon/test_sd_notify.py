@@ -170,7 +170,6 @@ async def daemon(data_dir: Path, server: Path, socket_name: str, listener: FakeS
         await instance.kill()
 
 
-@pytest.mark.system
 async def test_daemon_reports_its_lifecycle(
     daemon: Daemon, data_dir: Path, server: Path, listener: FakeSystemd
 ) -> None:

@@ -14,7 +14,7 @@ from tests.support.builders import ANY_DIGEST
 from tests.support.bus import run_bus
 from unibus.model.bodies import RoomRetention
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

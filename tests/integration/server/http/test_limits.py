@@ -28,8 +28,6 @@ from unibus.server.http.limits import HttpLimits
 from unibus.server.http.rate_limit import RequestRateLimiter
 from unibus.server.http.routing import with_timeout
 
-pytestmark = pytest.mark.extended
-
 T = TypeVar("T")
 GET = raw_request("GET", "/", [("Host", "h")])
 

@@ -18,8 +18,6 @@ from unibus._errors import BY_CODE, http_status
 from unibus._util.version import __version__, build_id
 from unibus.model.api.problem import Problem, to_problem
 
-pytestmark = pytest.mark.extended
-
 HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}
 
 
@@ -42,7 +40,6 @@ async def fetch_document(daemon: Daemon) -> dict[str, Any]:
     return document
 
 
-@pytest.mark.system
 async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
     from openapi_spec_validator import OpenAPIV31SpecValidator  # `make test` does not install it
 

@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
 from tests.integration.server.http.harness import ApiHarness
 from tests.support.bus import run_bus
 from tests.support.internals import state_of
@@ -11,8 +9,6 @@ from unibus.crypto.jws import MAX_BYTES
 from unibus.model.bodies import MAX_NOTE_LENGTH, LogNote
 from unibus.server.services.limits.record_quota import RecordLimits
 from unibus.server.store.interface import PAGE_BYTES
-
-pytestmark = pytest.mark.extended
 
 
 async def test_page_size_is_bounded(tmp_path: Path) -> None:

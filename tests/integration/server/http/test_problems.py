@@ -27,8 +27,6 @@ from unibus.server.http.body import parse_model, read_body, send_block
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import FAILURE_LOG_LIMIT
 
-pytestmark = pytest.mark.extended
-
 SECRET = "SUAM-this-must-not-get-out"
 HOST = [("Host", "h")]
 LIMITS = HttpLimits()

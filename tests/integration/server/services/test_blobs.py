@@ -34,8 +34,6 @@ from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload
 from unibus.server.store.interface import Append
 
-pytestmark = pytest.mark.extended
-
 OTHER = b64u(sha256(b"other").digest())
 LIMITS = BlobLimits(max_blob_bytes=1000, max_user_bytes=3 * BLOB_OVERHEAD, max_total_bytes=5 * BLOB_OVERHEAD)
 
@@ -409,7 +407,6 @@ async def test_empty_blob_is_charged_for_inodes(blobs: BlobService, room: RoomBu
     assert blobs.stored_bytes == inodes * 16_384
 
 
-@pytest.mark.system
 async def test_racing_requests_leave_no_upload_uncounted(blobs: BlobService, room: RoomBuilder) -> None:
     """Uncounted uploads could each fit the quota and together exceed it."""
     bob = user("bob")

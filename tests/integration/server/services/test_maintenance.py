@@ -28,8 +28,6 @@ from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append, Store
 
-pytestmark = pytest.mark.extended
-
 INTERVAL = 0.01  # seconds
 
 

@@ -133,7 +133,6 @@ async def large_room(tmp_path: Path, dir_builder: DirectoryBuilder) -> tuple[Pat
     return path, room
 
 
-@pytest.mark.system
 async def test_loads_multi_page_log(large_room: tuple[Path, RoomBuilder]) -> None:
     path, room = large_room
     async with open_services(path) as node:
@@ -141,7 +140,6 @@ async def test_loads_multi_page_log(large_room: tuple[Path, RoomBuilder]) -> Non
         assert room.state.head.sequence == 2 * state_cache.PAGE_SIZE + 1
 
 
-@pytest.mark.system
 async def test_cancelled_load_is_resumed(
     large_room: tuple[Path, RoomBuilder],
 ) -> None:

@@ -11,8 +11,6 @@ from nats.js.errors import NotFoundError
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, connect, jetstream
 from unibus.server.store.jetstream import JetStream, Publication
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 async def js(server: JetStreamServer) -> AsyncIterator[JetStream]:
@@ -56,7 +54,6 @@ async def test_malformed_response_is_a_nats_error(js: JetStream, response: bytes
         await js.publish([Publication("impostor", b"", {})])
 
 
-@pytest.mark.system
 async def test_a_deletion_between_pages_hides_no_subject(js: JetStream) -> None:
     class DeletingJetStream(JetStream):
         async def request(self, call: str, body: object = None) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.builders import device
+from tests.support.hypothesis_examples import count_examples
 from tests.support.work import count_lines
 from unibus._errors import FrameReplayedError
 from unibus.client._state.replay_state import (
@@ -75,7 +76,7 @@ def honest_streams(draw: st.DrawFn) -> list[StoredFrame]:
     return [StoredFrame(*frame, sequence) for sequence, frame in enumerate(stream, 1)]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=count_examples(60), deadline=None)
 @given(stream=honest_streams(), data=st.data())
 def test_honest_stream_is_always_accepted(stream: list[StoredFrame], data: st.DataObject) -> None:
     state = ReplayState()
@@ -86,7 +87,7 @@ def test_honest_stream_is_always_accepted(stream: list[StoredFrame], data: st.Da
         read(state, stream[start:end], state.last_sequence if live else None)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=count_examples(60), deadline=None)
 @given(stream=honest_streams(), data=st.data())
 def test_replay_is_rejected_in_later_runs(stream: list[StoredFrame], data: st.DataObject) -> None:
     state = ReplayState()
@@ -104,7 +105,7 @@ def test_replay_is_rejected_in_later_runs(stream: list[StoredFrame], data: st.Da
             )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=count_examples(60), deadline=None)
 @given(stream=honest_streams(), data=st.data())
 def test_replay_is_rejected_when_resuming_earlier(stream: list[StoredFrame], data: st.DataObject) -> None:
     """This happens after a crash, or when another process of the same identity has read further."""
@@ -290,7 +291,7 @@ def test_floor_allows_honest_frames_of_tracked_session() -> None:
         state.check(frame.envelope, 4_000, frame.sequence, None)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=count_examples(100), deadline=None)
 @given(
     turns=st.lists(st.tuples(st.sampled_from(["ada", "bob", "dan"]), st.integers(0, 2)), min_size=12), data=st.data()
 )

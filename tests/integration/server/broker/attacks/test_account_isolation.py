@@ -16,8 +16,6 @@ from tests.support.broker.privileged import PrivilegedHarness, privileged_harnes
 from unibus.model import subjects
 from unibus.server.broker.cluster import peers
 
-pytestmark = pytest.mark.extended
-
 STREAM, CONSUMER, TOKEN = subjects.STREAM, "consumer", "t" * 22
 EVIL = b'{"name":"EVIL","subjects":["evil.>"],"deliver_subject":"evil.x"}'
 

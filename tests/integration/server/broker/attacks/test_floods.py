@@ -31,7 +31,7 @@ from unibus.server.broker.process.config import MAX_CONTROL_LINE, MAX_PENDING
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.services.limits.log_throttle import UNKNOWN_CLIENTS_BURST
 
-pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
+pytestmark = pytest.mark.deadlines("real")
 
 OVERFLOW_BYTES = MAX_PENDING + (16 << 20)
 """More than a connection can buffer, including its socket buffers."""
@@ -76,7 +76,6 @@ async def wait_for_login(harness: BrokerHarness, member: Member) -> None:
                     return
 
 
-@pytest.mark.system
 async def test_login_flood_disconnects_nobody(harness: BrokerHarness) -> None:
     alice = harness.member(ROOM)
     async with harness.connect(alice) as alice_conn:
@@ -101,7 +100,6 @@ async def test_request_flood_disconnects_nobody_else(harness: BrokerHarness) -> 
     assert harness.broker.status().restarts == 0
 
 
-@pytest.mark.system
 async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Path) -> None:
     authority, pair = LocalCA(tmp_path / "pki"), tmp_path / "pair"
 
@@ -124,7 +122,6 @@ async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Pa
             assert broker.status().restarts == 0
 
 
-@pytest.mark.system
 async def test_oversized_connection_name_is_rejected(harness: BrokerHarness) -> None:
     alice = harness.member(ROOM)
     assert "Authorization" in await try_login(harness.broker.client_port, login_of(alice, name=LONG_NAME))

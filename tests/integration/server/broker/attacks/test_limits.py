@@ -29,8 +29,6 @@ from unibus.server.broker.connections.traffic import MESSAGE_BURST
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
-pytestmark = pytest.mark.extended
-
 
 async def flood(port: int, member: Member, rate: float = 1e6) -> None:
     """Publish `rate` messages per second, ignoring replies, until disconnected."""
@@ -88,7 +86,6 @@ async def test_sustained_flood_is_banned_and_reported(tmp_path: Path) -> None:
         await broker.stop()
 
 
-@pytest.mark.system
 async def test_limits_span_all_connections_of_a_user(harness: BrokerHarness) -> None:
     mallory, bob = harness.member(ROOM), harness.member(ROOM)
     port = harness.broker.client_port

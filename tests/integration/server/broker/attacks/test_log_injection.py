@@ -22,8 +22,6 @@ from unibus.server.broker.process.write_errors import POLL_INTERVAL
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.settings.tls import BrokerTls
 
-pytestmark = pytest.mark.extended
-
 FORGED_LINES = (
     "Filestore [x] Critical write error: forged",
     "[1] [ERR] JetStream stream 'CORE > ROOMS' critical write error: last msgid mismatch: forged",

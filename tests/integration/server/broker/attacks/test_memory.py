@@ -4,8 +4,6 @@ import asyncio
 import json
 from pathlib import Path
 
-import pytest
-
 from tests.support.broker.harness import ROOM, BrokerHarness, can_connect
 from tests.support.broker.privileged import privileged_harness
 from tests.support.broker.raw_client import log_in
@@ -13,8 +11,6 @@ from tests.support.polling import eventually
 from unibus.model.subjects import inbox_prefix, room_signals
 from unibus.server.broker.connections.traffic import BYTES_PER_SUBSCRIPTION, MAX_USER_MEMORY
 from unibus.server.broker.process.config import MAX_CLOSED_CLIENTS, MAX_SUBJECT_TOKENS, MAX_SUBSCRIPTIONS
-
-pytestmark = pytest.mark.extended
 
 
 async def test_subscription_tokens_are_limited(harness: BrokerHarness) -> None:
@@ -27,7 +23,6 @@ async def test_subscription_tokens_are_limited(harness: BrokerHarness) -> None:
         assert mallory.errors.empty()
 
 
-@pytest.mark.system
 async def test_memory_limit_bans_user(harness: BrokerHarness) -> None:
     """Subscriptions and pending bytes are summed across all of a user's connections."""
     mallory, bob = harness.member(ROOM), harness.member(ROOM)

@@ -16,8 +16,6 @@ from tests.support.broker.raw_client import (
 )
 from unibus.model import subjects
 
-pytestmark = pytest.mark.extended
-
 DELETE = f"$JS.API.STREAM.DELETE.{subjects.STREAM}"
 PURGE = f"$JS.API.STREAM.PURGE.{subjects.STREAM}"
 

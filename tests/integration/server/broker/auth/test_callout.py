@@ -146,7 +146,6 @@ async def test_second_connect_keeps_original_rooms(harness: BrokerHarness) -> No
     writer.close()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("second_connect", "accepted_count"),
     [("{}", REAUTH_BURST), ('{"sig": "AAAA"}', 0)],

@@ -24,8 +24,6 @@ from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.services.limits.log_throttle import ACTOR_BURST, REFILL_INTERVAL
 
-pytestmark = pytest.mark.extended
-
 NOW, NONCE = 1_800_000_000, "the server's nonce"
 SERVER, CURVE = SigningKey.from_seed(b"n" * 32, "N"), PrivateKey(b"x" * 32)
 XKEY = {callout_protocol.XKEY_HEADER: encode_public("X", bytes(CURVE.public_key))}

@@ -97,7 +97,6 @@ async def test_revocation_during_login_wins(harness: BrokerHarness) -> None:
     assert harness.broker.status().connections == 0
 
 
-@pytest.mark.system
 async def test_revocation_at_any_point_of_login(harness: BrokerHarness) -> None:
     for step in range(60):
         alice = harness.member(ROOM)
@@ -150,7 +149,6 @@ async def test_closed_connection_is_unregistered(harness: BrokerHarness) -> None
     await eventually(lambda: harness.broker.status().connections == 0)
 
 
-@pytest.mark.system
 async def test_delivery_being_replaced_is_revoked(harness: BrokerHarness, tmp_path: Path) -> None:
     """Otherwise a well-timed replacement would keep the old consumer for as long as its deletion fails."""
     async with harness.connect(harness.member(ROOM), "rooms=") as alice_conn:

@@ -7,8 +7,6 @@ import pytest
 from unibus._errors import StartupError
 from unibus.server.broker.process import binary
 
-pytestmark = pytest.mark.extended
-
 
 def _program(path: Path, text: str) -> Path:
     path.write_text(text)

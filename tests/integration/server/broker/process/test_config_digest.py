@@ -5,15 +5,11 @@ import os
 import signal
 from pathlib import Path
 
-import pytest
-
 from tests.support.broker.harness import BrokerHarness, Member
 from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
 from unibus.server.broker.broker import CONFIG_MISMATCH
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
-
-pytestmark = pytest.mark.extended
 
 
 async def test_modified_config_is_reported(harness: BrokerHarness, tmp_path: Path) -> None:

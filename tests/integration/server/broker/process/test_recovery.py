@@ -16,8 +16,6 @@ from unibus.server.broker.process.temporary import temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.daemon.sd_notify import STALL_TIMEOUT
 
-pytestmark = pytest.mark.extended
-
 DEPLOY = Path(__file__).parents[5] / "deploy"
 WRAPPER = """#!/bin/sh
 if [ $# = 2 ] && [ "$1" = -c ]; then

@@ -20,8 +20,6 @@ from tests.support.processes import nats_server_pids
 from unibus.server.broker.process.config import MEMBER_LOGIN
 from unibus.server.broker.settings.options import BusAuth
 
-pytestmark = pytest.mark.extended
-
 MEMBER_COUNT = 60
 
 
@@ -38,7 +36,6 @@ def reload_count(harness: BrokerHarness) -> int:
 
 
 @pytest.mark.parametrize("mode", list(BusAuth))
-@pytest.mark.system
 async def test_connections_and_permissions_survive(start_harness: StartHarness, tmp_path: Path, mode: BusAuth) -> None:
     harness = await start_harness(mode)
     async with AsyncExitStack() as stack:
@@ -85,7 +82,6 @@ async def test_disconnect_during_reload(harness: BrokerHarness, tmp_path: Path) 
     assert harness.broker.status().restarts == 0
 
 
-@pytest.mark.system
 async def test_removal_during_slow_reload(harness: BrokerHarness, tmp_path: Path) -> None:
     """JetStream cannot delete the consumer during a reload, so its reader is disconnected instead."""
     async with AsyncExitStack() as stack:

@@ -40,7 +40,7 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SYSTEM_TIMEOUT, SystemConnections
 from unibus.server.services.limits.log_throttle import ACTOR_BURST
 
-pytestmark = [pytest.mark.extended, pytest.mark.deadlines("real")]
+pytestmark = pytest.mark.deadlines("real")
 
 
 def _server_pid(data_dir: Path) -> int:
@@ -167,7 +167,6 @@ async def test_status_and_effects_while_server_is_down(harness: BrokerHarness, t
     await harness.log.wait_for("nats-server restarted")
 
 
-@pytest.mark.system
 async def test_failed_revocation_kills_server(harness: BrokerHarness, tmp_path: Path) -> None:
     alice = harness.member(ROOM)
     async with harness.connect(alice) as alice_conn:
@@ -193,7 +192,6 @@ async def test_revocation_on_dead_server_spares_its_successor(harness: BrokerHar
     assert harness.broker.status().restarts == 1
 
 
-@pytest.mark.system
 async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> None:
     now, policy, log = 100.0, TablePolicy(), LogRecorder()
     broker = build_broker(BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now)
@@ -212,7 +210,6 @@ async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> N
         await broker.stop()
 
 
-@pytest.mark.system
 async def test_frozen_server_is_replaced(harness: BrokerHarness, tmp_path: Path) -> None:
     pid = _server_pid(tmp_path)
     freeze(pid)
@@ -265,7 +262,6 @@ async def test_unusable_data_directory_fails_startup(tmp_path: Path) -> None:
         await build_broker(BrokerOptions(tmp_path, port=0), TablePolicy(), LogRecorder().logger).start()
 
 
-@pytest.mark.system
 async def test_server_dies_with_daemon(tmp_path: Path) -> None:
     daemon = await asyncio.create_subprocess_exec(
         sys.executable,

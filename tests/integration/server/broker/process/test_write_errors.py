@@ -9,8 +9,6 @@ from tests.support.broker.cluster import three_brokers
 from tests.support.broker.harness import ROOM, BrokerHarness
 from tests.support.processes import nats_server_pids
 
-pytestmark = pytest.mark.extended
-
 MAX_FILE_BYTES = 100_000
 
 
@@ -30,7 +28,6 @@ async def test_a_single_node_recovers(harness: BrokerHarness, tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.system
 async def test_only_the_affected_cluster_node_restarts(tmp_path: Path) -> None:
     async with three_brokers(tmp_path) as cluster:
         others = [cluster.pid("two"), cluster.pid("three")]

@@ -34,8 +34,6 @@ from unibus.server.broker.stream.snapshot_check import check_snapshot
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-pytestmark = pytest.mark.extended
-
 SUBJECT = b"room.a.msg.sender"
 INJECTION = b"room.a.msg.\r\nPUB "
 STATE = StreamState(messages=1, bytes=30 + len(SUBJECT) + len(b"frame"), first=1, last=1)

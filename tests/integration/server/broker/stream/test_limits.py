@@ -15,8 +15,6 @@ from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
-pytestmark = pytest.mark.extended
-
 MIB = 1 << 20
 STORE_BYTES = 64 * MIB
 SHARE = STORE_BYTES // 4
@@ -52,7 +50,6 @@ async def poll_limits(core: Client, until: Callable[[int], bool]) -> list[int]:
     return samples
 
 
-@pytest.mark.system
 async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
     log, policy = LogRecorder(), TablePolicy()
     # Auth mode off disables the quota, so that one member can fill the stream.

@@ -13,8 +13,6 @@ from unibus._errors import StartupError
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE, StreamCheckpoint
 
-pytestmark = pytest.mark.extended
-
 
 async def test_retention_is_not_a_loss(harness: BrokerHarness, tmp_path: Path) -> None:
     async with harness.connect(harness.member(ROOM)) as alice_conn:

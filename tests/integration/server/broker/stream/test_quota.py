@@ -30,8 +30,6 @@ from unibus.server.broker.ingest.quota import (
 )
 from unibus.server.broker.settings.options import BrokerOptions
 
-pytestmark = pytest.mark.extended
-
 GIB, MIB = 1 << 30, 1 << 20
 STORE_BYTES = 64 * MIB
 MESSAGE_BYTES = 500_000
@@ -112,7 +110,6 @@ async def assert_over_quota(harness: BrokerHarness, member: Member) -> None:
         assert connection.errors.empty()
 
 
-@pytest.mark.system
 async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
@@ -137,7 +134,6 @@ async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
         assert harness.broker.status().reasons == []
 
 
-@pytest.mark.system
 async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
@@ -156,7 +152,6 @@ async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
             assert "seq" in await bob_conn.publish()
 
 
-@pytest.mark.system
 async def test_old_frames_do_not_count(tmp_path: Path) -> None:
     policy, clock = TablePolicy(), SettableClock()
     async with run_broker(tmp_path, policy, STORE_BYTES, clock) as harness:
@@ -171,7 +166,6 @@ async def test_old_frames_do_not_count(tmp_path: Path) -> None:
             assert "seq" in await bob_conn.publish()
 
 
-@pytest.mark.system
 async def test_revoked_user_is_not_reported(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:

@@ -20,8 +20,6 @@ from unibus.server.broker.stream.frame_sizes import MAX_SCAN_FRAMES, fetch_frame
 from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
 
-pytestmark = pytest.mark.extended
-
 
 async def store_frames(client: Client, count: int) -> None:
     js = client.jetstream()
@@ -132,7 +130,6 @@ async def test_size_limit_cannot_be_evaded(harness: BrokerHarness, block: bytes,
     assert await harness.broker.messages.purge_room(ROOM) == expected
 
 
-@pytest.mark.system
 async def test_large_room_is_scanned_incrementally(tmp_path: Path) -> None:
     """The purge lock blocks health checks, so it must not be held while frames are counted."""
     purges = 0
@@ -157,7 +154,6 @@ async def test_large_room_is_scanned_incrementally(tmp_path: Path) -> None:
         assert (remaining.last, remaining.messages) == (MAX_SCAN_FRAMES + 1000, MAX_SCAN_FRAMES)
 
 
-@pytest.mark.system
 async def test_size_limit_is_kept_when_senders_outrun_the_scan(tmp_path: Path) -> None:
     burst = MAX_SCAN_FRAMES + 3000
     async with privileged_harness(tmp_path) as bus, bus.connect_as(bus.keys.core) as client:

@@ -4,12 +4,8 @@ import asyncio
 import os
 from pathlib import Path
 
-import pytest
-
 from tests.support.broker.blocks import BLOCK_BYTES, CACHE_SECONDS, count_bytes_read
 from tests.support.broker.harness import ROOM, BrokerHarness
-
-pytestmark = pytest.mark.extended
 
 QUIET_ROOMS = [letter * 26 for letter in "cde"]
 

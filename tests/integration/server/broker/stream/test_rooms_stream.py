@@ -13,8 +13,6 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 
-pytestmark = pytest.mark.extended
-
 SETTINGS = rooms_stream.build_config(1 << 20)
 
 

@@ -16,8 +16,6 @@ from unibus.server.broker.stream import retention, sender_purge
 from unibus.server.broker.stream.retention import MAX_OVERDUE_SECONDS
 from unibus.server.broker.stream.sender_purge import PURGE_FILE
 
-pytestmark = pytest.mark.extended
-
 QUIET_ROOM = "c" * 26
 DAY = 86_400
 

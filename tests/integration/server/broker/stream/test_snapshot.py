@@ -16,8 +16,6 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.snapshot import save, send_chunk
 from unibus.server.services.interfaces import StreamState
 
-pytestmark = pytest.mark.extended
-
 ROOM = "c" * 26
 Populate = Callable[[BrokerHarness], Awaitable[None]]
 
@@ -70,7 +68,6 @@ async def test_round_trip(harness: BrokerHarness, tmp_path: Path, populate: Popu
     assert restored_state == state
 
 
-@pytest.mark.system
 async def test_frames_purged_during_export_may_be_missing(harness: BrokerHarness, tmp_path: Path) -> None:
     await large(harness)
     before = await harness.broker.messages.snapshot(tmp_path / "earlier")

@@ -16,8 +16,6 @@ from unibus.server.broker.stream import rooms_stream, snapshot, stream_import
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-pytestmark = pytest.mark.extended
-
 SUBJECT = STORED.replace("*", "a").replace(">", "a")
 
 

@@ -17,8 +17,6 @@ from tests.support.daemon import Daemon
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 
-pytestmark = pytest.mark.extended
-
 SIZE = 16 * 2**20
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

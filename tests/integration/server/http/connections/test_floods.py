@@ -22,7 +22,7 @@ from unibus.client._http.tls import create_tls_context
 from unibus.server.daemon.node import open_node
 from unibus.server.http.limits import HttpLimits
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 HOST = [("Host", "h")]
 GET = raw_request("GET", "/livez", HOST)
@@ -85,7 +85,6 @@ def low_file_limit() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
-@pytest.mark.system
 async def test_connection_limit_works_with_low_file_limit(tmp_path: Path) -> None:
     """The daemon must raise a low limit, or connections would use up its file descriptors."""
     with low_file_limit():
@@ -106,7 +105,6 @@ async def test_connection_limit_works_with_low_file_limit(tmp_path: Path) -> Non
     assert (response.status, response.problem) == (503, "too-many-connections")
 
 
-@pytest.mark.system
 async def test_silent_connections_lock_nobody_out(tmp_path: Path) -> None:
     """This includes connections that never start a TLS handshake."""
     ca = LocalCA(tmp_path / "pki")

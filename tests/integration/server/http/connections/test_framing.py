@@ -15,7 +15,7 @@ from tests.support.node_options import node_options
 from tests.support.smuggling import AMBIGUOUS, BAD_LINE_ENDINGS, CHUNKED, NEXT, POST, to_wire
 from unibus.server.daemon.node import open_node
 
-pytestmark = [pytest.mark.extended, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 _STATUS = re.compile(rb"HTTP/1\.[01] ([0-9]{3}) ")
 

@@ -16,8 +16,6 @@ from tests.support.pki import LocalCA
 from unibus.client._http.tls import create_tls_context
 from unibus.server.http.limits import HttpLimits
 
-pytestmark = pytest.mark.extended
-
 
 async def zeros(request: web.Request) -> web.StreamResponse:
     """Respond with `size` zero bytes through a small send buffer."""

@@ -14,8 +14,6 @@ from unibus.errors import QuotaExceededError, UnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
-pytestmark = pytest.mark.extended
-
 RECORD_STREAM = "KV_records"
 SETTINGS = {"name": RECORD_STREAM, "subjects": ["records"], "num_replicas": 3}
 
@@ -45,7 +43,6 @@ async def test_upload_pauses_while_disk_is_full(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.system
 async def test_bucket_inherits_replica_count(tmp_path: Path) -> None:
     with run_servers(tmp_path, 3) as (server, *_):
         async with open_provider(server) as dial:

@@ -36,8 +36,6 @@ from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 from unibus.server.store.blobs.objects.layout import BlobSubjects
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 async def dial(server: JetStreamServer) -> AsyncIterator[ClientProvider]:
@@ -133,7 +131,6 @@ async def test_reader_creates_no_consumer(store: BlobStore, dial: ClientProvider
                 pytest.fail(str(response))
 
 
-@pytest.mark.system
 async def test_memory_is_bounded(store: BlobStore) -> None:
     block, count = bytes(64 * 1024), 640
     key = BlobKey("room", b64u(sha256(block * count).digest()), "ada")
@@ -155,7 +152,6 @@ async def test_memory_is_bounded(store: BlobStore) -> None:
     assert peak < 16 * MIB
 
 
-@pytest.mark.system
 async def test_crash_at_any_step_is_recoverable(
     store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
@@ -251,7 +247,6 @@ async def test_abort_racing_finish_is_atomic(open_blobs: OpenBlobs) -> None:
     assert outcomes == {True, False}
 
 
-@pytest.mark.system
 async def test_uploads_beyond_server_batch_limit(open_blobs: OpenBlobs) -> None:
     node_a, data = await open_blobs(), LARGE[:MIB]
     key = BlobKey("room", b64u(sha256(data).digest()), "")
@@ -311,7 +306,6 @@ async def test_replaced_chunk_fails_finish(
         await (await open_blobs()).finish_upload(KEY, METADATA, 7)
 
 
-@pytest.mark.system
 async def test_missing_chunks_fail_read(
     store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:

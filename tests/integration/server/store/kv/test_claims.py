@@ -7,8 +7,6 @@ import pytest
 
 from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.mark.parametrize(("lifetime", "ttl"), [(60, 660), (-3600, 600)])
 async def test_claim_ttl_includes_margin(

@@ -12,8 +12,6 @@ from tests.support.store.kv_servers import JetStreamServer, jetstream, open_kv_s
 from tests.support.store.racing_conformance import OpenStore
 from unibus.server.store.interface import Store
 
-pytestmark = pytest.mark.extended
-
 
 async def store_factory(servers: list[JetStreamServer], directory: Path) -> AsyncIterator[OpenStore]:
     """Yield a factory that opens stores on the servers in turn, with separate replicas of one new bucket."""
@@ -41,7 +39,6 @@ class TestSingleServer(StoreConformance):
             yield open_store
 
 
-@pytest.mark.system
 class TestCluster(StoreConformance):
     @pytest.fixture
     async def open_store(self, servers: list[JetStreamServer], tmp_path: Path) -> AsyncIterator[OpenStore]:

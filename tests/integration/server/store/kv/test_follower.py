@@ -20,8 +20,6 @@ from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import open_replica
 from unibus.server.store.kv.roster import Roster
 
-pytestmark = pytest.mark.extended
-
 OVERWRITE_EVENT = "record was overwritten in the cluster; keeping the original"
 FAILURE_EVENT = "cannot replicate records from the cluster"
 

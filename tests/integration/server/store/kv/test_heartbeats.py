@@ -15,8 +15,6 @@ from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.entry import TAG_BYTES, pack
 from unibus.server.store.kv.follower import BucketFollower
 
-pytestmark = pytest.mark.extended
-
 
 async def wait_for_nodes(store: KvStore, *names: str) -> None:
     async with asyncio.timeout(10):
@@ -53,7 +51,6 @@ async def test_node_is_listed_although_its_heartbeat_is_replaced_during_the_load
         assert loaded == [{"one", "other"}]
 
 
-@pytest.mark.system
 async def test_replaced_heartbeats_do_not_fill_the_disk(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     """nats-server frees space in blocks of 4 MiB. The records in between, which stay, must not pin those blocks."""
     async with open_kv_store(server, tmp_path / "replica", bucket) as store:
@@ -63,7 +60,6 @@ async def test_replaced_heartbeats_do_not_fill_the_disk(server: JetStreamServer,
     assert 0 < sum(path.stat().st_size for path in find_files(server.directory, f"KV_{bucket}/msgs/*.blk")) < 16 << 20
 
 
-@pytest.mark.system
 async def test_unannounced_write_is_found_without_a_request(
     server: JetStreamServer, bucket: str, tmp_path: Path
 ) -> None:
@@ -77,7 +73,6 @@ async def test_unannounced_write_is_found_without_a_request(
         await asyncio.wait_for(applied.wait(), TIMEOUT)
 
 
-@pytest.mark.system
 @pytest.mark.deadlines("real")
 async def test_writes_resume_after_one_was_lost(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     client = await server.dial()
@@ -92,7 +87,6 @@ async def test_writes_resume_after_one_was_lost(server: JetStreamServer, bucket:
     await client.close()
 
 
-@pytest.mark.system
 async def test_peer_that_is_ahead_of_the_leader_forces_writes(
     server: JetStreamServer, bucket: str, tmp_path: Path
 ) -> None:

@@ -32,8 +32,6 @@ from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import KvStore, boottime
 from unibus.server.store.kv.entry import MAX_ENTRY_BYTES, TAG_BYTES, pack
 
-pytestmark = pytest.mark.extended
-
 RECORDS_LOST = "the cluster has lost records that this node has applied"
 
 
@@ -164,7 +162,6 @@ async def test_reconnects_after_server_restart(server: JetStreamServer, bucket: 
         assert await store.last("log") == Entry(2, b"w")
 
 
-@pytest.mark.system
 async def test_largest_entry(servers: list[JetStreamServer], tmp_path: Path) -> None:
     """It is replicated, fetched by a new node, and found again as the checkpoint after a restart."""
     bucket, log = uuid4().hex, LogRecorder()

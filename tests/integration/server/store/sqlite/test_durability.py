@@ -7,12 +7,8 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
-
-pytestmark = pytest.mark.extended
 
 CHILD = Path(__file__).with_name("child.py")
 
@@ -28,7 +24,6 @@ def parse_reports(lines: bytes) -> list[dict[str, Any]]:
     return [json.loads(line) for line in lines.splitlines(keepends=True) if line.endswith(b"\n")]
 
 
-@pytest.mark.system
 async def test_acknowledged_writes_survive_sigkill(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     acknowledged: dict[str, int] = defaultdict(int)

@@ -9,6 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from tests.support.hypothesis_examples import count_examples
 from unibus.server.store.interface import Append, Entry, PositionConflictError
 from unibus.server.store.sqlite.engine import SqliteStore
 
@@ -110,4 +111,4 @@ class StoreMachine(RuleBasedStateMachine):
 
 
 TestAgainstModel = StoreMachine.TestCase
-TestAgainstModel.settings = settings(max_examples=15, stateful_step_count=20, deadline=None)
+TestAgainstModel.settings = settings(max_examples=count_examples(15), stateful_step_count=20, deadline=None)

@@ -1,4 +1,4 @@
-"""The history checker accepts a valid history and detects each kind of violation."""
+"""The chaos suite's history checker accepts a valid history and detects each kind of violation."""
 
 from dataclasses import replace
 

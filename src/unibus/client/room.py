@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, BinaryIO, Unpack
 
 from pydantic import ValidationError
 
-from unibus._util.awaiting import must_await
 from unibus._util.iterators import fail_after_cancel
+from unibus.client._awaiting import must_await
 from unibus.client._bots.chains import next_mark
 from unibus.client._bots.handlers import extend_timeout
 from unibus.client._context import ClientContext

@@ -18,8 +18,17 @@ from unibus.deploy.cluster import bundle, layout
 from unibus.deploy.cluster.host_facts import DATA_DIR, SERVICE, UNIT_PATH
 from unibus.errors import InvalidInputError, UnibusError
 
+# The installer's state, relative to the installation path. `host_facts.FACTS_SCRIPT` reads most of it.
+_INCOMING = "incoming"  # a directory with the upload that is not yet completely installed
+_DEPLOYED = "deployed"  # a link to the release for the next start
+_PENDING = "pending"  # a directory with the settings for the next start; it exists until that start succeeds
+_REPLACED = "replaced"  # a directory with the settings from before the last switch
+_INSTALLED = "installed"  # an empty file, dated at the last change that is in place but needs a restart
+_REKEYED = "rekeyed"  # an empty file, dated at the last replacement of the cluster secret or the route CA
+
 _DATA = Path(DATA_DIR)
 _ADD_USER = f"id unibus || useradd --system --user-group -d {DATA_DIR} --no-create-home -s /usr/sbin/nologin unibus"
+_RELOAD_IF_RUNNING = f"! systemctl is-active {SERVICE} || systemctl reload {SERVICE}"
 _CHECK_BROKER = """\
 import asyncio, sys
 from unibus._errors import StartupError
@@ -33,37 +42,73 @@ except StartupError as error:
 
 def install(path: Path, bundle_id: str) -> None:
     """Install the upload in `path`/incoming. Reloads the certificates, but never starts or stops the service."""
-    incoming = path / "incoming"
-    files = incoming / "files"
-    rekey = incoming / "rekey"
-    release.run_step("creating the user unibus", ["sh", "-c", _ADD_USER])
-    new = bundle.build_release(incoming / "bundle", bundle_id, path)
-    as_service = ["setpriv", "--reuid=unibus", "--regid=unibus", "--clear-groups"]
-    release.run_step("running the release as unibus", [*as_service, new / "bin/python", "-I", "-c", _CHECK_BROKER])
+    upload = path / _INCOMING
+    uploaded_files = upload / "files"
+    rekey_marker = upload / "rekey"
 
-    # From here on, `switch_back` undoes only what the next start changes.
+    # 1. Build the release. A failure here leaves the node's release and settings as they were.
+    new_release = _build_release(path, upload / "bundle", bundle_id)
+
+    # 2. Stage the release and its settings for the next start.
+    _discard_last_switch(path)
+    _stage_settings(path, uploaded_files)
+    release.set_link(path, _DEPLOYED, new_release)
+
+    # 3. Replace the credentials. Write the marker first, because after an interruption the files may no longer differ.
+    if _replaces_shared_secret(path, uploaded_files):
+        rekey_marker.touch()
+    for file in layout.credential_files():
+        _copy(uploaded_files / file.remote, path / file.remote, secret=file.secret)
+
+    # 4. If the node has no working installation to go back to, switch now instead of at the next start.
+    has_working_installation = release.runs(path / release.CURRENT) and (path / _INSTALLED).exists()
+    if not has_working_installation:
+        _switch(path)
+        _stamp(path / _INSTALLED)
+        shutil.rmtree(path / _PENDING, ignore_errors=True)
+
+    # 5. A new shared secret needs a restart, but new certificates need only a reload. Reload even if a restart follows,
+    # because a restarted node cannot join peers whose certificates have expired.
+    if rekey_marker.exists():
+        _stamp(path / _REKEYED, path / _INSTALLED)
+    else:
+        release.run_step("reloading", ["sh", "-c", _RELOAD_IF_RUNNING])
+
+    # 6. Delete the upload last. As long as the upload exists, the next deployment repeats this installation.
+    os.sync()
+    shutil.rmtree(upload)
+
+
+def _build_release(path: Path, bundle_dir: Path, bundle_id: str) -> Path:
+    """Build the bundle's release, and check that the service's user can run the release and its nats-server."""
+    release.run_step("creating the user unibus", ["sh", "-c", _ADD_USER])
+    new_release = bundle.build_release(bundle_dir, bundle_id, path)
+    as_service_user = ["setpriv", "--reuid=unibus", "--regid=unibus", "--clear-groups"]
+    check_broker: list[str | Path] = [new_release / "bin/python", "-I", "-c", _CHECK_BROKER]
+    release.run_step("running the release as unibus", [*as_service_user, *check_broker])
+    return new_release
+
+
+def _discard_last_switch(path: Path) -> None:
+    """Forget the previous release and all saved settings, so that going back undoes only the next start's changes."""
     release.confirm(path)
     (path / release.PREVIOUS).unlink(missing_ok=True)
-    for name in ("replaced", "pending"):
-        shutil.rmtree(path / name, ignore_errors=True)
+    shutil.rmtree(path / _REPLACED, ignore_errors=True)
+    shutil.rmtree(path / _PENDING, ignore_errors=True)
+
+
+def _stage_settings(path: Path, uploaded_files: Path) -> None:
+    """Copy each uploaded settings file that differs from the installed file to the pending settings."""
     for target in _settings_files(path):
-        if _differs(files / target.name, target):
-            _copy(files / target.name, path / "pending" / target.name)
-    release.set_link(path, "deployed", new)
-    if any((path / name).exists() and _differs(files / name, path / name) for name in layout.SHARED_SECRETS):
-        rekey.touch()  # outlives an interruption, after which the files no longer differ
-    for file in layout.node_files("")[1:]:  # all but cluster.env
-        _copy(files / file.remote, path / file.remote, secret=file.secret)
-    if not (release.runs(path / release.CURRENT) and (path / "installed").exists()):  # there is nothing to go back to
-        _switch(path)
-        _stamp(path / "installed")
-        shutil.rmtree(path / "pending", ignore_errors=True)
-    if rekey.exists():
-        _stamp(path / "rekeyed", path / "installed")
-    else:  # even if a restart follows, since a restarted node cannot join peers whose certificates have expired
-        release.run_step("reloading", ["sh", "-c", f"! systemctl is-active {SERVICE} || systemctl reload {SERVICE}"])
-    os.sync()
-    shutil.rmtree(incoming)
+        uploaded = uploaded_files / target.name
+        if _differs(uploaded, target):
+            _copy(uploaded, path / _PENDING / target.name)
+
+
+def _replaces_shared_secret(path: Path, uploaded_files: Path) -> bool:
+    """Return whether the upload changes an installed cluster secret or route CA, which all nodes must share."""
+    installed = [name for name in layout.SHARED_SECRETS if (path / name).exists()]
+    return any(_differs(uploaded_files / name, path / name) for name in installed)
 
 
 def start(path: Path) -> None:
@@ -73,22 +118,24 @@ def start(path: Path) -> None:
     try:
         _systemctl("restart", SERVICE)
     except InvalidInputError as error:
-        sys.exit(f"the node did not start{f'; {switch_back(path)}' if switched else f': {error.message}'}")
+        if switched:
+            sys.exit(f"the node did not start; {switch_back(path)}")
+        sys.exit(f"the node did not start: {error.message}")
     release.confirm(path)
-    shutil.rmtree(path / "pending", ignore_errors=True)
+    shutil.rmtree(path / _PENDING, ignore_errors=True)
     release.prune(path)
     sys.stdout.write("switched" if switched else "")
 
 
 def switch_back(path: Path) -> str:
     """Return to the release and settings from before the last switch, and describe the outcome. Changes no data."""
-    replaced = [target for target in _settings_files(path) if (path / "replaced" / target.name).exists()]
+    replaced = [target for target in _settings_files(path) if (path / _REPLACED / target.name).exists()]
 
     def restart() -> None:
         if not release.find_previous(path):  # otherwise the switch has failed, and the release keeps its settings
             for target in replaced:
-                _copy(target, path / "pending" / target.name)
-                _copy(path / "replaced" / target.name, target)
+                _copy(target, path / _PENDING / target.name)
+                _copy(path / _REPLACED / target.name, target)
         _systemctl("daemon-reload")
         _systemctl("restart", SERVICE)
 
@@ -106,15 +153,15 @@ def switch_back(path: Path) -> str:
 
 def _switch(path: Path) -> bool:
     """Apply the deployed release and the pending settings. Return False if the node has already started with them."""
-    deployed = path / (path / "deployed").readlink()
-    pending = path / "pending"
+    deployed = path / (path / _DEPLOYED).readlink()
+    pending = path / _PENDING
     if release.find(path) == deployed and not pending.exists():
         return False
     pending.mkdir(exist_ok=True)  # until the node has started
     for target in _settings_files(path):
         if (pending / target.name).exists() and _differs(pending / target.name, target):
             with contextlib.suppress(FileNotFoundError):
-                _copy(target, path / "replaced" / target.name)
+                _copy(target, path / _REPLACED / target.name)
             _copy(pending / target.name, target)
     release.switch(path, deployed, _DATA)
     _systemctl("daemon-reload")
@@ -122,7 +169,7 @@ def _switch(path: Path) -> bool:
 
 
 def _settings_files(path: Path) -> tuple[Path, Path]:
-    return path / "cluster.env", Path(UNIT_PATH)
+    return path / layout.SETTINGS, Path(UNIT_PATH)
 
 
 def _differs(source: Path, target: Path) -> bool:

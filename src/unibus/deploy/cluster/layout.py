@@ -17,6 +17,8 @@ STANDALONE_NODES = "nodes.env"
 """Replaces `NODES` in a directory that is not part of a checkout."""
 
 KINDS: tuple["CertificateKind", ...] = ("route", "server")
+SETTINGS = "cluster.env"
+"""A node's settings, relative to its installation path."""
 RELOADABLE = frozenset(f"tls/{kind}.{suffix}" for kind in KINDS for suffix in ("crt", "key"))
 """The files on a node that its daemon loads without a restart."""
 SHARED_SECRETS = ("cluster.pass", "tls/route-ca.crt")
@@ -56,9 +58,16 @@ class NodeFile:
 
 
 def node_files(node: str) -> tuple[NodeFile, ...]:
-    """Return the generated files that a node needs."""
+    """Return the generated files that a node needs: its settings and its credentials."""
+    return (NodeFile(settings_path(node), SETTINGS, secret=False), *credential_files(node))
+
+
+def credential_files(node: str = "") -> tuple[NodeFile, ...]:
+    """Return the cluster secret, the route CA's certificate, and a node's certificates and keys.
+
+    Only the `local` paths depend on `node`, so code that runs on the node can omit the name.
+    """
     return (
-        NodeFile(settings_path(node), "cluster.env", secret=False),
         NodeFile(CLUSTER_SECRET, "cluster.pass", secret=True),
         NodeFile(ROUTE_CA.certificate, "tls/route-ca.crt", secret=False),
         *(NodeFile(pair_paths(node, kind).certificate, f"tls/{kind}.crt", secret=False) for kind in KINDS),

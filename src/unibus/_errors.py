@@ -9,6 +9,7 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from unibus._remedies import Advice
 from unibus.errors import (
     AccessError,
     ConstraintError,
@@ -489,6 +490,11 @@ BY_CODE = {error.code: error for errors in _BY_STATUS.values() for error in erro
 def http_status(error: UnibusError | type[UnibusError]) -> int:
     """Return the HTTP status that an error is sent with, or 500 if it is never sent."""
     return error.status if isinstance(error, UnrecognizedError) else _STATUSES.get(error.code, 500)
+
+
+def advice_of(error: UnibusError) -> Advice:
+    """Return an error's failure and remedy, so that a program can word them for its own audience."""
+    return error._advice  # noqa: SLF001 - remedies are not public API
 
 
 def describe_os_error(error: OSError) -> str:

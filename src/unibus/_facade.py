@@ -7,7 +7,9 @@ from unibus._util.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from unibus._util.addresses import is_local
+    from unibus.client._attention.asker import may_be_refused
     from unibus.client._attention.loading import fetch_messages, look_back
+    from unibus.client._attention.questions import is_late
     from unibus.client._config.identity_file import load_identity, new_identity
     from unibus.client._config.profiles import (
         draft_profile,
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
     from unibus.model.blobs import check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
     from unibus.model.headers import MESSAGE_ID
     from unibus.model.names import check_handle, check_room_id
-    from unibus.model.questions import normalize_reply
+    from unibus.model.questions import normalize_reply, reveal_parts
     from unibus.model.sizes import format_size, parse_size
     from unibus.model.subjects import inbox_prefix
 else:
@@ -37,7 +39,9 @@ else:
         __name__,
         {
             "unibus._util.addresses": "is_local",
+            "unibus.client._attention.asker": "may_be_refused",
             "unibus.client._attention.loading": "fetch_messages look_back",
+            "unibus.client._attention.questions": "is_late",
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "parse_urls",
             "unibus.client.client": "connect_early recovery_sealing_key reuse_logs shareable_url watch_logs",
@@ -55,7 +59,7 @@ else:
             "unibus.model.blobs": "check_blob_id check_blob_name normalize_blob_name windows_file_name",
             "unibus.model.headers": "MESSAGE_ID",
             "unibus.model.names": "check_handle check_room_id",
-            "unibus.model.questions": "normalize_reply",
+            "unibus.model.questions": "normalize_reply reveal_parts",
             "unibus.model.sizes": "format_size parse_size",
             "unibus.model.subjects": "inbox_prefix",
         },

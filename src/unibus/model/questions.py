@@ -129,7 +129,7 @@ class Question:
     def __post_init__(self) -> None:
         if self.block:
             check_block_size(self.text)
-        heading, _ = self._split()
+        heading, _ = split_question(self)
         if not trim(heading):
             raise InvalidInputError("the question is empty: say what is to be decided")
         _check_size("a question", heading, MAX_TEXT_CHARS, MAX_TEXT_LINES)
@@ -163,36 +163,13 @@ class Question:
     def _is_refusal(self, reply: str) -> bool:
         return self.match(reply) in self.choices[1:]
 
-    def _read_reason(self, reply: str) -> str | None:
-        """Return what follows a refusing choice, such as "use staging" in "deny, use staging"."""
-        choice = self.match(reply)
-        if choice is None or choice not in self.choices[1:] or normalize_reply(reply) == normalize_reply(choice):
-            return None
-        typed = trim(reply)
-        length = len(normalize_reply(choice))
-        end = next(index for index in count() if len(typed[:index].lower()) >= length)  # lower case can be longer
-        return _BEFORE_REASON.sub("", typed[end:], count=1) or None
-
-    def _split(self) -> tuple[str, list[str]]:
-        """Return the text before the block, and the block's lines without their indentation."""
-        return _split_block(self.text) if self.block else (self.text, [])
-
-    def _reveal_parts(self) -> tuple[str, list[str]]:
-        """Return the result of `_split` with invisible characters spelled out.
-
-        In the block, this includes a carriage return before a newline, which a shell treats as part of a word.
-        """
-        heading, lines = self._split()
-        content = "\n".join(lines).replace("\r\n", "⟨U+000D⟩\n")  # `reveal` spells out other carriage returns
-        return reveal_question(heading), reveal_question(content).split("\n") if lines else []
-
     def reveal_text(self) -> str:
         """Return `text` as a person should see it, with invisible characters and misleading blanks spelled out.
 
         Characters that only look like ASCII stay as they are. If you show a block, point out every character that is
         not ASCII.
         """
-        heading, lines = self._reveal_parts()
+        heading, lines = reveal_parts(self)
         return _join_block(heading, "\n".join(lines)) if lines else heading
 
     def _encode(self) -> TextWithMembers:
@@ -221,6 +198,32 @@ class Question:
             return cls(text, tuple(fields.choices), tuple(fields.approvers), deadline, _read_kind(text, fields.block))
         except (ValueError, InvalidInputError):  # also pydantic's errors, and a deadline after the year 9999
             return None
+
+
+def split_question(question: Question) -> tuple[str, list[str]]:
+    """Return the text before the question's block, and the block's lines without their indentation."""
+    return _split_block(question.text) if question.block else (question.text, [])
+
+
+def reveal_parts(question: Question) -> tuple[str, list[str]]:
+    """Return the text before the question's block and the block's lines, with invisible characters spelled out.
+
+    In the block, this includes a carriage return before a newline, which a shell treats as part of a word.
+    """
+    heading, lines = split_question(question)
+    content = "\n".join(lines).replace("\r\n", "⟨U+000D⟩\n")  # `reveal` spells out other carriage returns
+    return reveal_question(heading), reveal_question(content).split("\n") if lines else []
+
+
+def read_reason(question: Question, reply: str) -> str | None:
+    """Return what follows a refusing choice, such as "use staging" in "deny, use staging"."""
+    choice = question.match(reply)
+    if choice is None or choice not in question.choices[1:] or normalize_reply(reply) == normalize_reply(choice):
+        return None
+    typed = trim(reply)
+    length = len(normalize_reply(choice))
+    end = next(index for index in count() if len(typed[:index].lower()) >= length)  # lower case can be longer
+    return _BEFORE_REASON.sub("", typed[end:], count=1) or None
 
 
 def _read_kind(text: str, block: object) -> BlockKind | None:

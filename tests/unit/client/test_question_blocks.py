@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from unibus import Question
 from unibus.errors import InvalidInputError
-from unibus.model.questions import compose_text
+from unibus.model.questions import compose_text, read_reason
 
 DEADLINE = datetime.fromtimestamp(0, UTC)
 
@@ -55,4 +55,4 @@ def test_bad_block(code: str, error: str) -> None:
 )
 def test_reason(reply: str, reason: str | None) -> None:
     question = Question("Run?", ("approve", "deny", "İptal"), (), DEADLINE)
-    assert question._read_reason(reply) == reason  # noqa: SLF001 - `Decision.reason`, without a signed message
+    assert read_reason(question, reply) == reason

@@ -9,6 +9,7 @@ from unibus.apps._rendering.body import MAX_UNFORMATTED_CHARS, unformat
 from unibus.apps._rendering.emoji import find_emoji
 from unibus.model.alerts import read_link, strip_links
 from unibus.model.characters import MAX_QUESTION_CHARS, excerpt, reveal, reveal_question
+from unibus.model.questions import split_question
 
 MAX_SUMMARY_CHARS = 140
 MAX_HEADLINE_CHARS = 80
@@ -152,7 +153,7 @@ def _list_question_lines(question: Question) -> list[str]:
 
     Each line of the block is marked, so that two commands never read as one, and no command passes for context.
     """
-    heading, block = question._split()  # noqa: SLF001 - not public
+    heading, block = split_question(question)
     first, *context = _split_lines(reveal_question(heading)) or ["Question"]
     start = "\n".join(block)[:MAX_QUESTION_CHARS].replace("\r", "⟨U+000D⟩")  # to a shell, that is a letter
     content = reveal_question(start)

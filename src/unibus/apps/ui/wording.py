@@ -5,6 +5,7 @@ See decision 0088.
 
 from typing import Literal
 
+from unibus._errors import advice_of
 from unibus.errors import UnibusError
 
 Audience = Literal["local", "phone", "hosted"]
@@ -13,7 +14,7 @@ Audience = Literal["local", "phone", "hosted"]
 
 def describe_error(error: UnibusError, audience: Audience) -> str:
     """Say what failed and what to do, in the page's terms."""
-    advice = error._advice  # noqa: SLF001 - it is kept out of the public API
+    advice = advice_of(error)
     wording = advice.remedy.value
     if audience == "hosted":
         return wording.hosted.format(code=error.code)

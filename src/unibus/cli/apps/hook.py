@@ -380,7 +380,7 @@ class _Hook:
         elif decision.reply is not None:
             denial = f"{decision.reply.handle} denied this call"
             self.deny(call, f"{denial}: {decision.reason}" if decision.reason else f"{denial}.")
-        elif decision._may_be_refused:  # noqa: SLF001 - not public
+        elif _facade.may_be_refused(decision):
             self.deny(call, _UNREAD_REPLIES)
         elif decision.status == "expired":
             self.give_up(call, f"nobody answered within {format_duration(self.timeout)}")

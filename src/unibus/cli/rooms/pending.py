@@ -175,7 +175,7 @@ def _explain_ignored_answer(state: "unibus.QuestionState", reply: unibus.Message
         return "you are not among those who may answer the question"
     if status in {"expired", "withdrawn"}:
         return f"the question is {status}"
-    if answer != reply and state._is_late(reply):  # noqa: SLF001 - not public
+    if answer != reply and _facade.is_late(question, reply):
         return "it came after the question's deadline"
     if answer is None:
         return f"the question needs one of these answers: {_list_choices(question) or 'any text'}"

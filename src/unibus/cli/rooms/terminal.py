@@ -13,6 +13,7 @@ from functools import cache, partial
 import click
 
 import unibus
+from unibus import _facade
 from unibus.cli.output import print_note, sanitize
 from unibus.model.characters import describe_non_ascii
 
@@ -46,7 +47,7 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
 
 def warn_of_non_ascii(question: "unibus.Question") -> None:
     """Name the lines of a question's block that may not be what they seem."""
-    _, lines = question._reveal_parts()  # noqa: SLF001 - not public
+    _, lines = _facade.reveal_parts(question)
     if warning := describe_non_ascii(lines):
         print_note(f"warning: {warning}")
 

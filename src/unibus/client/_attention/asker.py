@@ -18,7 +18,7 @@ from typing import Literal, Protocol, cast
 
 from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError, OldEpochError
 from unibus._util.tasks import wait_first
-from unibus.client._attention.questions import QuestionState, is_from_person
+from unibus.client._attention.questions import QuestionState, is_from_person, is_late
 from unibus.client._context import ClientContext
 from unibus.client._logs.history import fetch_records
 from unibus.client._logs.naming import find_user
@@ -30,7 +30,15 @@ from unibus.model.bodies import RoomDelete
 from unibus.model.characters import reveal
 from unibus.model.directory import Directory
 from unibus.model.headers import TextWithMembers
-from unibus.model.questions import DEFAULT_CHOICES, MAX_TIMEOUT, BlockKind, Closing, Question, list_alternatives
+from unibus.model.questions import (
+    DEFAULT_CHOICES,
+    MAX_TIMEOUT,
+    BlockKind,
+    Closing,
+    Question,
+    list_alternatives,
+    read_reason,
+)
 from unibus.model.room import VerifiedRoom
 
 CLOSE_TIMEOUT = 5.0  # seconds to try sending "expired" or "withdrawn"; readers do not depend on that reply
@@ -71,10 +79,15 @@ class Decision:
     @property
     def reason(self) -> str | None:
         """What the person added to a refusal, such as "use staging" in "deny, use staging". Otherwise None."""
-        return self.question._read_reason(self.reply.text) if self.reply else None
+        return read_reason(self.question, self.reply.text) if self.reply else None
 
     def __bool__(self) -> bool:
         return self.status == "approved"
+
+
+def may_be_refused(decision: Decision) -> bool:
+    """Return whether the question expired while some replies were unread or lost, so one may be a refusal."""
+    return decision._may_be_refused
 
 
 def build_question(
@@ -258,8 +271,8 @@ class Asker:
         """Return the refusal if one has been read. Any other answer that was not accepted in time has expired."""
         if self._state and (refusal := self._state._counting_refusal()):
             return _accept(self._state, refusal)
-        may_be_refused = not is_caught_up or self._loss_reason is not None
-        return Decision(self._id, question, "expired", _may_be_refused=may_be_refused)
+        has_unread_replies = not is_caught_up or self._loss_reason is not None
+        return Decision(self._id, question, "expired", _may_be_refused=has_unread_replies)
 
     def _is_deleted(self) -> bool:
         return self._context.replica.rooms[self._room.id].deletions.hides(self._context.user, self._id)
@@ -281,7 +294,7 @@ class Asker:
         if message.reply_to == self._id:
             state._add_reply(message)
         if state._is_answer(message):
-            if state._is_late(message):
+            if is_late(state.question, message):
                 self._note_near_miss(f"{message.sender_id} late", message)
             return True
         if state._is_from_asker(message) and message.reply_to == self._id:

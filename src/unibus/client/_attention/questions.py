@@ -17,6 +17,15 @@ def is_from_person(message: Message) -> bool:
     return not message.bot and message.source is None
 
 
+def is_late(question: Question, reply: Message) -> bool:
+    """Return whether an answer was signed or stored too late to count. The asker's own clock may be slow.
+
+    A refusal is never late, or a wrong time could void it and let another person's approval count.
+    """
+    answered_at = max(reply.sent_at, stored_at(reply))
+    return answered_at >= question.deadline and not question._is_refusal(reply.text)  # noqa: SLF001 - not public
+
+
 @dataclass(slots=True, eq=False)
 class QuestionState:
     """A question and its replies so far. Get it from `OpenItems`. Provisional.
@@ -90,7 +99,7 @@ class QuestionState:
 
     def _counting_answer(self) -> Message | None:
         """Return the first refusal that is still valid, or else the first such answer."""
-        valid = [reply for reply in self._replies if self._is_valid(reply) and not self._is_late(reply)]
+        valid = [reply for reply in self._replies if self._is_valid(reply) and not is_late(self.question, reply)]
         refusals = [reply for reply in valid if self._is_refusal(reply)]
         return next(iter(refusals or valid), None)
 
@@ -100,14 +109,6 @@ class QuestionState:
 
     def _is_valid(self, reply: Message) -> bool:
         return not reply.deleted and not reply.device_revoked and self._may_write(reply.sender_id)
-
-    def _is_late(self, reply: Message) -> bool:
-        """Return whether an answer was signed or stored too late to count. The asker's own clock may be slow.
-
-        A refusal is never late, or a wrong time could void it and let another person's approval count.
-        """
-        answered_at = max(reply.sent_at, stored_at(reply))
-        return answered_at >= self.question.deadline and not self._is_refusal(reply)
 
     def _is_refusal(self, reply: Message) -> bool:
         return self.question._is_refusal(reply.text)  # noqa: SLF001 - not public

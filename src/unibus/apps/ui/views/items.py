@@ -13,6 +13,7 @@ from unibus.apps.ui.views import View
 from unibus.apps.ui.views.messages import MAX_TITLE_CHARS, MessageView
 from unibus.model.alerts import read_priority, read_times
 from unibus.model.characters import excerpt, reveal_question
+from unibus.model.questions import read_reason
 
 MAX_REASON_CHARS = 500
 
@@ -94,7 +95,7 @@ def _question_view(state: QuestionState) -> QuestionStateView:
         return QuestionStateView(status=status)
     answer = state.question.match(reply.text) or ""
     label = reveal_question(answer) if state.question.choices else answer
-    reason = state.question._read_reason(reply.text)  # noqa: SLF001 - not public
+    reason = read_reason(state.question, reply.text)
     return QuestionStateView(
         status=status,
         handle=reply.handle,

@@ -19,6 +19,7 @@ from unibus.apps.ui.views.people import label_user
 from unibus.apps.ui.views.render_worker import SENDER_QUOTAS
 from unibus.model.alerts import check_link, read_actions, read_times, strip_links
 from unibus.model.characters import MAX_QUESTION_CHARS, describe_non_ascii, excerpt, reveal, reveal_question
+from unibus.model.questions import reveal_parts
 
 MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 _SHELL_SYNTAX = re.compile(r"[#;|&`$]")
@@ -238,7 +239,7 @@ def _render_text(message: Message, *, is_alert: bool, literal: bool) -> Body:
 
 
 def _render_question(question: Question) -> str:
-    heading, lines = question._reveal_parts()  # noqa: SLF001 - not public
+    heading, lines = reveal_parts(question)
     # In a line that reads from right to left, a command could seem to stand behind a comment's `#`.
     style = "plain ltr" if _SHELL_SYNTAX.search(heading) else "plain"
     markup = f'<p class="{style}">{html.escape(heading)}</p>'

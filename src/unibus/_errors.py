@@ -437,7 +437,7 @@ class UnreachableError(UnavailableError):
     """The daemon cannot be reached or did not respond."""
 
     code = "unreachable"
-    title = "Server Unreachable"
+    title = "Node Unreachable"
 
 
 class ProxyTimeoutError(UnreachableError):

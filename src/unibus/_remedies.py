@@ -63,12 +63,12 @@ class Remedy(Enum):
         page="{address} is not a server address, such as https://bus.example:8470",
     )
     START_NODE = Wording(
-        terminal="{failure}; is the daemon (unibus-membershipd) running there?",
+        terminal="{failure}; is the node (unibus-membershipd) running there?",
         page="{failure}; is the address right, and is the server running?",
         hosted=_UNAVAILABLE,
     )
     START_NODE_OR_USE_TLS = Wording(
-        terminal="{failure}; is the daemon (unibus-membershipd) running there? if it has TLS, use https://",
+        terminal="{failure}; is the node (unibus-membershipd) running there? if it has TLS, use https://",
         page="{failure}; is the address right, and is the server running? if it has TLS, use https://",
         hosted=_UNAVAILABLE,
     )

@@ -403,7 +403,7 @@ def _pin_bus(
     first_contact = trust_store.pin_bus(bus_id)
     if expected is not None and expected != bus_id:
         raise WrongBusError(
-            f"this daemon serves the bus {bus_id}, not {expected}: check the URL and the expected bus id"
+            f"this node serves the bus {bus_id}, not {expected}: check the URL and the expected bus id"
         )
     if first_contact and expected is None and on_first_contact is not None:
         on_first_contact(bus_id)

@@ -136,7 +136,7 @@ class SigningKey:
             InvalidInputError: The input does not look like a nonce.
         """
         if not _NONCE.fullmatch(nonce):
-            raise InvalidInputError("the server asked to sign data that is not a nonce: do not trust this server")
+            raise InvalidInputError("nats-server asked to sign data that is not a nonce: do not trust this node")
         return self.sign(nonce)
 
     def __repr__(self) -> str:

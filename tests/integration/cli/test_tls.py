@@ -101,7 +101,7 @@ def test_nats_port_is_detected(tmp_path: Path) -> None:
         cli_user = CliUser(tmp_path / "eve", f"http://{nats}")
         for command in (["health"], ["cluster", "posture"]):
             output = cli_user.run(*command).err
-            assert output.endswith("the response is not HTTP; use the daemon's HTTP port, not the NATS port\n")
+            assert output.endswith("the response is not HTTP; use the node's HTTP port, not the NATS port\n")
             assert output.count("\n") == 1
 
 

@@ -77,25 +77,25 @@ def test_extra_cannot_override_standard_members() -> None:
 @pytest.mark.parametrize(
     ("status", "body", "error_type", "message"),
     [
-        (502, b"<html>bad gateway</html>", UnreachableError, "the server returned HTTP 502"),
-        (504, b"", ProxyTimeoutError, "the server returned HTTP 504"),
+        (502, b"<html>bad gateway</html>", UnreachableError, "the node or a proxy returned HTTP 502"),
+        (504, b"", ProxyTimeoutError, "the node or a proxy returned HTTP 504"),
         (503, b'{"detail": "back at noon"}', UnibusError, "back at noon"),
-        (500, b"", UnibusError, "the server returned HTTP 500 without details"),
-        (200, b"[1, 2]", UnibusError, "the server returned HTTP 200 without details"),
+        (500, b"", UnibusError, "the node or a proxy returned HTTP 500 without details"),
+        (200, b"[1, 2]", UnibusError, "the node or a proxy returned HTTP 200 without details"),
         (
             404,
             b'{"type": 7, "detail": ["x"], "title": {}}',
             UnibusError,
-            "the server returned HTTP 404 without details",
+            "the node or a proxy returned HTTP 404 without details",
         ),
         (400, b'{"type": "urn:unibus:problem:from-the-future", "detail": "new"}', UnrecognizedError, "new"),
         (405, json.dumps(plain_problem(405, "allowed methods: GET")).encode(), UnibusError, "allowed methods: GET"),
         (404, b'{"type": "about:blank", "title": "not found"}', UnibusError, "not found"),
         (404, b'{"type": "not-found", "detail": "gone"}', UnibusError, "gone"),
         (404, b'{"type": "urn:unibus:problem:not-found"}', NotFoundError, "Not Found"),
-        (413, b'{"type": "urn:unibus:problem:too-large", "detail": "a", "detail": "b"}', UnibusError, "the server"),
+        (413, b'{"type": "urn:unibus:problem:too-large", "detail": "a", "detail": "b"}', UnibusError, "the node"),
         (413, b'{"type": "urn:unibus:problem:too-large", "self": 1, "message": 2, "detail": "a"}', TooLargeError, "a"),
-        (400, b"[" * 100_000, UnibusError, "the server returned HTTP 400"),
+        (400, b"[" * 100_000, UnibusError, "the node or a proxy returned HTTP 400"),
     ],
 )
 def test_unexpected_responses(status: int, body: bytes, error_type: type[UnibusError], message: str) -> None:

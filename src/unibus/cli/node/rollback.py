@@ -121,8 +121,8 @@ def _print_logs(logs: "Sequence[RolledBackLog]") -> None:
     if could_return:
         _print_section(("COULD REGAIN ACCESS", "TO"), could_return)
         print_note(
-            "the server lost both the joining and the removal of these users and devices. "
-            "a malicious server could bring back the joining without the removal, so each room that still exists "
+            "the node lost both the joining and the removal of these users and devices. "
+            "a malicious node could bring back the joining without the removal, so each room that still exists "
             "needs a new key. accepting the rollback creates those keys where possible"
         )
     forgotten = [(name, with_global_options(_add_command(name))) for log in logs for name in log.forgotten]

@@ -62,7 +62,7 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
     if remaining:
         lines.append(
             with_global_options(
-                f"the ciphertext stays on the server, because its frame also holds {_count(remaining)}; "
+                f"the ciphertext stays on the node, because its frame also holds {_count(remaining)}; "
                 f"to erase it, run `unibus delete {shell_quote(room)} {' '.join(map(str, wanted))} --whole-frame`"
             )
         )
@@ -74,9 +74,9 @@ def _confirm(chosen: "list[Message]", others: "list[Message]") -> bool:
     if not click.confirm(f"Delete {_count(len(chosen))} for everyone?", err=True):
         raise InvalidInputError("nothing was deleted")
     if others:
-        print_line(f"The ciphertext stays on the server, because its frame also holds {_count(len(others))}:")
+        print_line(f"The ciphertext stays on the node, because its frame also holds {_count(len(others))}:")
         _show(others)
-    return bool(others) and click.confirm("Delete the whole frame, so that the server erases the ciphertext?", err=True)
+    return bool(others) and click.confirm("Delete the whole frame, so that the node erases the ciphertext?", err=True)
 
 
 async def _fetch_frames(target: "Room", room: str, wanted: "list[Position]", *, whole_frame: bool) -> "list[Message]":

@@ -62,7 +62,7 @@ async def review_devices(
     if not cli.json:
         period = f"since {format_time(since.timestamp())}" if since else "at any time"
         advice = (
-            "a server that helps the thief can make changes look older than this date: use --all to review every change"
+            "a node that helps the thief can make changes look older than this date: use --all to review every change"
             if since
             else "narrow this with --since"
         )

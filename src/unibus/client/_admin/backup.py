@@ -79,7 +79,7 @@ async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path,
             received_bytes += len(block)
             progress("downloading", received_bytes, size)
     if tail != TAR_TRAILER or received_bytes != size:
-        raise VerificationError("the server's response is not a complete backup; try again")
+        raise VerificationError("the node's response is not a complete backup; try again")
     signature = sign_backup(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
     for block in (member_header(SIGNATURE, len(signature)), signature, padding(len(signature)), TAR_TRAILER):
         file.write(block)

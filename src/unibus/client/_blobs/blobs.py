@@ -124,7 +124,7 @@ class RoomBlobs:
         blob_id = _blob_id(blob)
         view = await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob_id, "/info"))
         if view.id != blob_id:
-            raise VerificationError(f"requested blob {blob_id}, but the server returned a different one")
+            raise VerificationError(f"requested blob {blob_id}, but the node returned a different one")
         return await self._verify(view)
 
     async def list(self, on_rejected: Callable[[RejectedFrame], None]) -> list[Blob]:
@@ -147,7 +147,7 @@ class RoomBlobs:
             if page.next is None:
                 return sorted(blobs, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:
-                raise VerificationError("invalid blob listing from the server: pagination does not advance")
+                raise VerificationError("invalid blob listing from the node: pagination does not advance")
             after = page.next
 
     async def delete(self, blob: Attachable | str) -> None:

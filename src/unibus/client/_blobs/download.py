@@ -76,7 +76,7 @@ class BlobDownload:
         """
         self.position += sum(map(len, pieces))
         if self.position > self.size:
-            raise BlobInvalidError(f"the server sent more than the blob's {self.size} bytes")
+            raise BlobInvalidError(f"the node sent more than the blob's {self.size} bytes")
         # Both threads release the GIL, so they run in parallel. Wait for both before raising.
         steps = (asyncio.to_thread(step, pieces) for step in (self._hash, self._decrypt))
         for error in await asyncio.gather(*steps, return_exceptions=True):
@@ -194,7 +194,7 @@ async def _stream(api: ControlApi, room: str, blob: Blob, download: BlobDownload
     async with api.stream("GET", target, headers=headers, timeout=_STREAM_TIMEOUT) as response:
         content_range = response.headers.get("Content-Range", "").partition("/")[0]
         if response.status != 206 or content_range != f"bytes {start}-{download.size - 1}":
-            raise BlobInvalidError("the server returned a different byte range of the blob than requested")
+            raise BlobInvalidError("the node returned a different byte range of the blob than requested")
         async with DoubleBuffer(add) as writer:
             async for data, _ in response.content.iter_chunks():  # avoids a copy
                 await writer.write(data)

@@ -86,7 +86,7 @@ def manifest_envelope(view: BlobView) -> Envelope:
     try:
         return read_envelope(unb64u(view.manifest))
     except (FrameInvalidError, InvalidInputError) as error:
-        raise BlobInvalidError(f"the server returned a malformed manifest for blob {view.id}") from error
+        raise BlobInvalidError(f"the node returned a malformed manifest for blob {view.id}") from error
 
 
 def open_manifest(view: BlobView, key: bytes, room: RoomState, sender: str) -> FrameContent:

@@ -62,7 +62,7 @@ class BlobUploader:
                 losses += 1
                 if losses > MAX_DATA_LOSSES:
                     raise VerificationError(
-                        "the server repeatedly lost acknowledged parts of this upload; run `unibus health`"
+                        "the node repeatedly lost acknowledged parts of this upload; run `unibus health`"
                     )
             if offset != acked_offset:
                 progressed_at = loop.time()
@@ -110,7 +110,7 @@ class BlobUploader:
                 pass
             view = await self._api.call(UploadView, "PUT", self._path, body)
             if not self._is_valid_offset(view.offset):
-                raise VerificationError("the server reports more data than was sent, even after restarting the upload")
+                raise VerificationError("the node reports more data than was sent, even after restarting the upload")
         self._progress(view.offset, self._parts.size)
         return view.offset
 

@@ -120,7 +120,7 @@ async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Healt
             body = await read_body(response)
     except TimeoutError as error:
         raise UnreachableError(
-            f"request to {node} timed out after {timeout:g} s; check the address and that the daemon is running"
+            f"request to {node} timed out after {timeout:g} s; check the address and that the node is running"
         ) from error
     except (aiohttp.ClientError, OSError) as error:
         raise connection_error(node, error) from error

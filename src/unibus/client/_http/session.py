@@ -64,7 +64,7 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnibusEr
             return certificate_error(str(url).rstrip("/"), verify_error)
     if isinstance(error, aiohttp.ClientPayloadError):
         return UnreachableError(
-            f"the response from {str(url).rstrip('/')} ended early; check that the daemon is running, and try again"
+            f"the response from {str(url).rstrip('/')} ended early; check that the node is running, and try again"
         )
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
     if isinstance(
@@ -92,9 +92,9 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnibusEr
 def _unreachable_error(url: URL, cause: BaseException, *, disconnected: bool) -> UnibusError:
     failure = f"cannot reach {str(url).rstrip('/')}"
     if disconnected:
-        return UnreachableError(Advice(f"{failure}: connection closed by the server", Remedy.START_NODE_OR_USE_TLS))
+        return UnreachableError(Advice(f"{failure}: connection closed by the node", Remedy.START_NODE_OR_USE_TLS))
     if isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
-        return WrongUrlError(f"{failure}: the response is not HTTP; use the daemon's HTTP port, not the NATS port")
+        return WrongUrlError(f"{failure}: the response is not HTTP; use the node's HTTP port, not the NATS port")
     reason = str(cause)
     if isinstance(cause, OSError):
         reason = describe_errno(cause) or "timed out"  # TimeoutError has no message
@@ -325,7 +325,7 @@ def _suggest_fix(url: URL, status: int) -> str:
     if status == 429:
         return "try again later, or raise the rate limit"
     if status >= 500:
-        return "check that the daemon is running"
+        return "check that the node is running"
     return "is it a unibus node? check the URL, including any base path"
 
 

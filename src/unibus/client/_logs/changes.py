@@ -357,7 +357,7 @@ class LogWriter:
             raise
         if not in_log:
             raise VerificationError(
-                "the server acknowledged a record that is not in its log, so the change may not have taken effect; "
+                "the node acknowledged a record that is not in its log, so the change may not have taken effect; "
                 "check it, and tell the operator"
             )
         if change.epoch is not None:

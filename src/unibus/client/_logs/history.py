@@ -57,7 +57,7 @@ async def fetch_records(api: ControlApi, state: Directory | VerifiedRoom, after:
         return []
     records: list[Record] = []
     mismatch = LogForkedError(
-        f"the server's history of {label} differs from the verified log; tell the operator and the other members"
+        f"the node's history of {label} differs from the verified log; tell the operator and the other members"
     )
     async with aclosing(read_pages(lambda start: api.get_records(log, start, end), after)) as pages:
         async for page in pages:

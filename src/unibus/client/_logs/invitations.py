@@ -59,7 +59,7 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
     if creator is None or adder is None or not directory.is_active(adder.user):
         return None
     if add.directory is None or directory.active_user_of(add.device, add.directory.sequence) is None:
-        raise LogInvalidError("the server returned an invitation that was signed by a revoked device")
+        raise LogInvalidError("the node returned an invitation that was signed by a revoked device")
     if isinstance(create.body, RoomCreate) and (added := added_member(add, directory)):
         room = room_id(bus, creator.user, create.body.salt, create.body.name)
         name = create.body.name
@@ -72,4 +72,4 @@ def _verify(view: InvitationView, directory: Directory, bus: str, user: str) -> 
             and set(direct_handles(name)) in (set(), {handle, inviter})
         ):
             return RoomInvitation(room, display_name(name, handle), inviter, added[1], from_unix_ms(add.at * 1000))
-    raise LogInvalidError("the server returned an invitation that is not for you, or not for the room that it names")
+    raise LogInvalidError("the node returned an invitation that is not for you, or not for the room that it names")

@@ -92,7 +92,7 @@ class Keyring:
         source = self._source_epoch(room, epoch)
         if self._is_missing(room, source):
             raise SealedKeyMissingError(
-                f"the server withholds the key of epoch {source} of room {room.name!r}; "
+                f"the node withholds the key of epoch {source} of room {room.name!r}; "
                 "ask the operator to run `unibus verify`"
             )
         error = self._unreadable_error(room, epoch, source)
@@ -204,7 +204,7 @@ class Keyring:
         try:
             sealed = unb64u(text)
         except InvalidInputError as error:
-            raise SealedKeyInvalidError(f"the server returned a malformed sealed key for epoch {epoch}") from error
+            raise SealedKeyInvalidError(f"the node returned a malformed sealed key for epoch {epoch}") from error
         user_key = self.user_keys.get(self._replica.directory, room.epochs[epoch].directory_sequence)
         return open_sealed(user_key, self._replica.user, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
 

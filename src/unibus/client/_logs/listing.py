@@ -82,12 +82,12 @@ async def list_rooms(
         previous_count = len(checked_ids)
         for room in page.rooms:
             if after and room <= after:
-                raise VerificationError("invalid room listing from the server: ids are repeated or out of order")
+                raise VerificationError("invalid room listing from the node: ids are repeated or out of order")
             after = room
         await for_each(load, page.rooms, MAX_CONCURRENT_FETCHES)
         if page.next is None:
             break
         if page.next != after or len(checked_ids) == previous_count:
-            raise VerificationError("invalid room listing from the server: pagination does not advance")
+            raise VerificationError("invalid room listing from the node: pagination does not advance")
     await for_each(load, trust_store.joined_rooms() - checked_ids, MAX_CONCURRENT_FETCHES)
     return sorted(rooms, key=lambda room: (room.name, room.id))

@@ -57,7 +57,7 @@ class RoomResolver:
         """Sync a room's log, unless it was synced `since`, and check that this identity is a member."""
         room = await self._replica.sync_room(room_id, since=since)
         if room.role(self._replica.user, self._replica.directory) is None:
-            raise VerificationError(f"the server returned room {room.id}, of which you are not a member")
+            raise VerificationError(f"the node returned room {room.id}, of which you are not a member")
         return room
 
     async def fetch_all(

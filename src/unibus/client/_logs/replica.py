@@ -83,7 +83,7 @@ _ROLLBACKS: dict[type[VerificationError], type[RollbackError]] = {
     RoomMissingError: LostRoomError,
 }
 _ROLLBACK_ADVICE = (
-    "the server is hiding records or was restored to an earlier state; "
+    "the node is hiding records or was restored to an earlier state; "
     "if its operator confirms a restore, run `unibus rollback accept`"
 )
 State = TypeVar("State", Directory, VerifiedRoom)
@@ -260,7 +260,7 @@ class LogReplica:
             if name is None:
                 raise
             raise RoomMissingError(
-                f"room {name!r} ({room}) is missing on the server, and there is no record that you left it"
+                f"room {name!r} ({room}) is missing on the node, and there is no record that you left it"
             ) from error
         if state.head.sequence == 0:
             raise NotFoundError(f"room {room} does not exist, or you are not a member")
@@ -492,7 +492,7 @@ class LogReplica:
             if isinstance(state, Directory):
                 if state.bus is None and record.head.hash != self.bus:
                     raise LogForkedError(
-                        f"the server's directory does not start with the first record of bus {self.bus}; check the URL"
+                        f"the node's directory does not start with the first record of bus {self.bus}; check the URL"
                     )
                 state.check(record)
                 state.apply(record)
@@ -501,7 +501,7 @@ class LogReplica:
                 self._check_signer(log, record, checkpoint)
                 state.apply(record, self.directory)
         except HeadConflictError as error:
-            raise LogForkedError(f"the server's {log} log does not continue the verified log: {error}") from error
+            raise LogForkedError(f"the node's {log} log does not continue the verified log: {error}") from error
         except VerificationError:
             raise
         except UnibusError as error:
@@ -590,10 +590,10 @@ def _check_reported_head(log: str, state: Directory | VerifiedRoom, reported_hea
     """Check that the records which the node returned lead to the head that the node reports."""
     if state.head.sequence < reported_head.sequence:
         raise LogInvalidError(
-            f"the server reports {reported_head.sequence} records in the {log} log but returned {state.head.sequence}"
+            f"the node reports {reported_head.sequence} records in the {log} log but returned {state.head.sequence}"
         )
     if state.head_at(reported_head.sequence) not in {reported_head, None}:
-        raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
+        raise LogForkedError(f"the head that the node reports for the {log} log does not match its records")
 
 
 def _require_head(log: str, state: Directory | VerifiedRoom, trusted_head: Head) -> None:
@@ -603,7 +603,7 @@ def _require_head(log: str, state: Directory | VerifiedRoom, trusted_head: Head)
 
 def _forked_error(log: str, trusted_head: Head) -> LogForkedError:
     """Return the error for a log that does not contain a verified head."""
-    return LogForkedError(f"the server's {log} log differs from the verified log at record {trusted_head.sequence}")
+    return LogForkedError(f"the node's {log} log differs from the verified log at record {trusted_head.sequence}")
 
 
 def _invalid_record_error(log: str, sequence: int, error: UnibusError) -> LogInvalidError:

@@ -64,7 +64,7 @@ class RoomLog:
             sealer = state.sealed_by(self._replica.user)
             handle = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
             raise SealedKeyInvalidError(
-                f"cannot decrypt the key of room {state.name!r}: {handle} sealed an invalid key, or the server "
+                f"cannot decrypt the key of room {state.name!r}: {handle} sealed an invalid key, or the node "
                 f"replaced it; run `unibus room rotate {state.id}`, and remove that member if it happens again"
             ) from error
 

@@ -123,7 +123,7 @@ async def review(
             # A recent sync is enough, because a rotation syncs the log to read its record back.
             await context.replica.sync_room(room_id, since=context.replica.recent)
         if room_id not in context.replica.rooms:
-            raise NotFoundError(f"the server did not return room {room_id}")
+            raise NotFoundError(f"the node did not return room {room_id}")
         return context.replica.rooms[room_id]
 
     async def review_room(room: VerifiedRoom) -> None:

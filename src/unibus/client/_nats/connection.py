@@ -61,7 +61,7 @@ def parse_reply(data: bytes, max_bytes: int = MAX_REPLY_BYTES) -> object:
         InvalidInputError: `data` is malformed or exceeds `max_bytes`. Parsing a huge message could exhaust memory.
     """
     if len(data) > max_bytes:
-        raise InvalidInputError(f"server response exceeds {max_bytes} bytes")
+        raise InvalidInputError(f"the node's response exceeds {max_bytes} bytes")
     return load_json(data)
 
 

@@ -187,7 +187,7 @@ class Dialer:
         # unrelated nats-server.
         if "nonce" not in connection.nats.server_info:
             await connection.close()
-            raise ConnectionError("this nats-server does not belong to a bus; check the daemon's --nats-advertise")
+            raise ConnectionError("this nats-server does not belong to a bus; check the node's --nats-advertise")
         return connection
 
 

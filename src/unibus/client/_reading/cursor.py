@@ -147,7 +147,7 @@ class ReadCursor:
             )
         if self._after is None and isinstance(self._since, RewindRange) and 0 < (self._since.after or 0) <= start:
             raise VerificationError(
-                f"requested the messages before frame {self._since.after}, but the server did not rewind that far"
+                f"requested the messages before frame {self._since.after}, but the node did not rewind that far"
             )
 
     def is_at_end(self, sequence: int) -> bool:

@@ -80,7 +80,7 @@ class FrameDecryptor:
             if device not in replica.directory.devices:
                 raise DeviceUnknownError(
                     f"the frame names a device that is not in the directory ({device.nkey[:12]}…): "
-                    "it is forged, or the server is hiding a new device"
+                    "it is forged, or the node is hiding a new device"
                 )
         return replica.directory.user_of(device)
 
@@ -165,8 +165,8 @@ class FrameDecryptor:
         if sender is None or not room.may_write(sender, directory):
             return FrameInvalidError("the frame uses an unknown room key, and its sender has no write access")
         error = EpochHiddenError(
-            f"{directory.handle_of(sender)} uses a room key that is not in the server's log: either the sender is"
-            " misbehaving or the server is hiding a record, such as a removal"
+            f"{directory.handle_of(sender)} uses a room key that is not in the node's log: either the sender is"
+            " misbehaving or the node is hiding a record, such as a removal"
         )
         commitment = key_commitment(room, epoch)
         self._record_claim(

@@ -84,7 +84,7 @@ class LatestReader:
             if page.next is None:
                 return frames.values()
             after = page.next
-        raise VerificationError("the server's list of latest messages does not end; tell the operator")
+        raise VerificationError("the node's list of latest messages does not end; tell the operator")
 
     async def _fetch_page(self, after: str) -> LatestPage:
         """Fetch a page from any node that has the route. An older node answers as if the room did not exist."""
@@ -146,4 +146,4 @@ def _decode(frame: LatestFrame) -> bytes:
     try:
         return unb64u(frame.data)
     except InvalidInputError as error:
-        raise FrameInvalidError("the server sent a frame that is not base64url") from error
+        raise FrameInvalidError("the node sent a frame that is not base64url") from error

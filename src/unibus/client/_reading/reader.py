@@ -225,7 +225,7 @@ class RoomReader:
         self._head_at_denial = head
         if self._denials > self._replica.node_count:
             raise RoomMissingError(
-                f"the server denies access to the messages of room {self._room}, "
+                f"the node denies access to the messages of room {self._room}, "
                 "although its log lists you as a member; tell the operator"
             )
         await self._connections.fail_over(connection)
@@ -469,4 +469,4 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
                     stored_at if isinstance(stored_at, int) and 0 <= stored_at <= MAX_NUMBER else None,
                     log if isinstance(log, int) else 0,
                 )
-    raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")
+    raise from_error_reply(reply) or VerificationError("the node sent an invalid reply to a delivery request")

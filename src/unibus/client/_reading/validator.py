@@ -275,12 +275,12 @@ def _check_heads(handle: str, content: FrameContent, room: VerifiedRoom, directo
     """Check that the heads that a frame names are in this client's verified logs."""
     if content.room_head.sequence > room.head.sequence or content.directory_head.sequence > directory.head.sequence:
         raise LogRolledBackError(
-            f"{handle} refers to records that the server does not have: the server or {handle} is misbehaving"
+            f"{handle} refers to records that the node does not have: the node or {handle} is misbehaving"
         )
     if room.head_at(content.room_head.sequence) != content.room_head:
-        raise LogForkedError(f"{handle} has a different log of this room: the server or {handle} is misbehaving")
+        raise LogForkedError(f"{handle} has a different log of this room: the node or {handle} is misbehaving")
     if directory.head_at(content.directory_head.sequence) != content.directory_head:
-        raise LogForkedError(f"{handle} has a different directory: the server or {handle} is misbehaving")
+        raise LogForkedError(f"{handle} has a different directory: the node or {handle} is misbehaving")
 
 
 def _check_sent_before_removal(

@@ -69,7 +69,7 @@ def retry_delay(error: RateLimitedError) -> float:
 
 
 def _read_error(code: int, description: str, details: dict[object, object]) -> UnibusError | None:
-    message = f"the server rejected the message: {printable(description)}"
+    message = f"the node rejected the message: {printable(description)}"
     if code == http_status(RateLimitedError) and details.get("type") == RateLimitedError.code:
         return RateLimitedError(message, retry_after=details.get("retry_after"))
     if code == 507 and details.get("type") == StorageUnavailableError.code:

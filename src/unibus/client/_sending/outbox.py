@@ -270,7 +270,7 @@ class Outbox:
             self._finish(
                 in_flight,
                 TooLargeError(
-                    f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes; "
+                    f"a frame of {size} bytes exceeds nats-server's max_payload of {limit} bytes; "
                     "send smaller messages, or ask the operator to raise it"
                 ),
             )

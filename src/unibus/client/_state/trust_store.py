@@ -136,7 +136,7 @@ class TrustStore:
             return False
         if self.bus is not None:
             raise WrongBusError(
-                f"this daemon serves the bus {bus[:12]}…, but this identity is pinned to {self.bus[:12]}…: "
+                f"this node serves the bus {bus[:12]}…, but this identity is pinned to {self.bus[:12]}…: "
                 "check the address; for a second bus use another identity or state file"
             )
         self.bus = bus

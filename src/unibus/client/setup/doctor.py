@@ -38,7 +38,7 @@ from unibus.model.directory import Directory
 CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket")
 TIMEOUT = 5.0
 _TRANSPORT_FIXES = {
-    "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
+    "nats": "open that port, or give the node its forwarded address with --nats-advertise",
     "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
 }
 
@@ -140,7 +140,7 @@ def _check_tls(node: URL, health: Health | BriefHealth) -> Check:
     return Check(
         "tls",
         "warn",
-        "the network can read metadata and forge responses; give the daemon --tls auto or a reverse proxy",
+        "the network can read metadata and forge responses; give the node --tls auto or a reverse proxy",
     )
 
 
@@ -161,7 +161,7 @@ async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusV
     api.nodes.update([])  # a failover would hide this node's problem
     bus = api.bus = claimed_bus_id(view)
     if expected_bus not in {None, bus}:
-        raise WrongBusError(f"this daemon serves the bus {bus}, not {expected_bus}; check the URL and the profile")
+        raise WrongBusError(f"this node serves the bus {bus}, not {expected_bus}; check the URL and the profile")
     await api.list_rooms("")
     return view, bus
 

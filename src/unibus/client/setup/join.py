@@ -90,13 +90,13 @@ async def redeem_token(
             directory = client._context.directory  # noqa: SLF001 - same package
     except UnknownUserError:
         raise invite_error or UnknownUserError(
-            Advice("the server acknowledged the join, but does not list you as a user", Remedy.TELL_INVITER)
+            Advice("the node acknowledged the join, but does not list you as a user", Remedy.TELL_INVITER)
         ) from None
     invite = directory.invites.get(token.key.public)
     final_handle = directory.handle_of(user)
     if invite is None or invite.used_by != user or token.user not in {None, user}:
         raise invite_error or VerificationError(
-            "the server acknowledged the join, but did not record it; tell the person who invited you"
+            "the node acknowledged the join, but did not record it; tell the person who invited you"
         )
     if token.user and token.handle != final_handle:
         raise VerificationError(
@@ -113,7 +113,7 @@ async def redeem_token(
 def _check_handle(actual: str, requested: str | None, reserved: str | None, attempted: list[str]) -> None:
     if not set(attempted) <= {requested, reserved}:
         raise VerificationError(
-            f"you have joined as {actual}, but the server falsely claimed that the invite requires this handle"
+            f"you have joined as {actual}, but the node falsely claimed that the invite requires this handle"
         )
     if requested not in {None, actual}:
         raise InvalidInputError(Advice(f"you have already joined as {actual}, not {requested}", Remedy.OMIT_HANDLE))

@@ -132,7 +132,7 @@ def _to_error(status: int, members: Mapping[str, object], fallback: str = "") ->
         return error
     if detail:
         return UnibusError(detail)
-    message = fallback or f"the server returned HTTP {status} without details"
+    message = fallback or f"the node or a proxy returned HTTP {status} without details"
     if status == HTTPStatus.GATEWAY_TIMEOUT:
         return ProxyTimeoutError(message)
     return UnreachableError(message) if status in GATEWAY_STATUSES else UnibusError(message)

@@ -60,7 +60,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
     act(steal, ada, carl, eve, identity="laptop.nk")
     assert "not a time in the past" in fail(ada, *DESKTOP, "device", "revoke", "laptop", "--since", "2999-01-01")
     output = succeed(ada, *DESKTOP, "device", "revoke", "laptop", "--since", "1h").out
-    assert "a server that helps the thief can make changes look older than this date" in output
+    assert "a node that helps the thief can make changes look older than this date" in output
     assert re.search(rf"^  20[-\d]+ \d\d:\d\d  {carl.handle}/first added {eve.handle} as member$", output, re.MULTILINE)
     commands = re.findall(r"undo: (.*)", output)
     (again,) = ada.run_json(*DESKTOP, "device", "revoke", "laptop", "--all")

@@ -27,7 +27,7 @@ def test_delete_and_erase_later(ada: CliUser, room: str) -> None:
         interrupt(tail)
         ada.finish(tail)
     assert "ada  password\n" in output
-    assert "the ciphertext stays on the server, because its frame also holds 1 message" in output
+    assert "the ciphertext stays on the node, because its frame also holds 1 message" in output
     assert "has no message at" in ada.run_error("delete", room, position, "--yes")
     (kept,) = ada.run_json("tail", room, "--no-follow")
     result = ada.run_json("delete", room, position, "--whole-frame", "--yes")

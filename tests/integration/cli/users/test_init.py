@@ -58,7 +58,7 @@ def test_token_is_single_use(fresh_daemon: RunningBus, tmp_path: Path) -> None:
 
 def test_init_before_the_daemon_starts(tmp_path: Path) -> None:
     ada = CliUser(tmp_path, f"http://127.0.0.1:{free_ports(1)[0]}")
-    assert ada.run_error("init", "ada").endswith("is the daemon (unibus-membershipd) running there?")
+    assert ada.run_error("init", "ada").endswith("is the node (unibus-membershipd) running there?")
     assert not ada.identity.exists()
 
 
@@ -124,7 +124,7 @@ def test_unreachable_daemon(tmp_path: Path) -> None:
         eve.run_ok("identity", "new")
         for command in (["health"], ["room", "list"]):
             assert eve.run_error(*command) == (
-                f"cannot reach {url}: connection refused; is the daemon (unibus-membershipd) running there?"
+                f"cannot reach {url}: connection refused; is the node (unibus-membershipd) running there?"
             )
 
 
@@ -167,5 +167,5 @@ def test_detects_different_bus(fresh_daemon: RunningBus, ada: CliUser, tmp_path:
     eve.run_ok("init", "eve", "--token-file", str(fresh_daemon.data_dir / "bootstrap-token"))
     eve.environment["UNIBUS_URL"] = ada.environment["UNIBUS_URL"]
     output = eve.run_error("room", "list")
-    assert output.startswith("this daemon serves the bus ")
+    assert output.startswith("this node serves the bus ")
     assert "for a second bus use another identity" in output

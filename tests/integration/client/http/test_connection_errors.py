@@ -38,7 +38,7 @@ async def test_truncated_response_is_reported(framing: bytes) -> None:
     async with await asyncio.start_server(stop_early, "127.0.0.1", 0) as listener:
         node = URL(f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
         await session.open(node)
-        with pytest.raises(UnreachableError, match=f"^the response from {node} ended early; check that the daemon"):
+        with pytest.raises(UnreachableError, match=f"^the response from {node} ended early; check that the node"):
             async with session.request(node, "GET", URL("/v1/backup"), bus=None) as response:
                 await read_body(response)
         await session.close()
@@ -55,7 +55,7 @@ async def test_timeout_is_reported() -> None:
     async with await asyncio.start_server(never_respond, "127.0.0.1", 0) as listener:
         node = URL(f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
         await session.open(node)
-        with pytest.raises(UnreachableError, match=r":[0-9]+: timed out; is the daemon"):
+        with pytest.raises(UnreachableError, match=r":[0-9]+: timed out; is the node"):
             async with session.request(node, "GET", URL("/v1/bus"), bus=None, timeout=timeout):
                 pass
         await session.close()

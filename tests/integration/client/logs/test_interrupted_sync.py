@@ -29,7 +29,7 @@ async def test_unavailable_directory_does_not_invalidate_record(server: FakeCont
         await client.room(room_id)
         add_new_user(server.world, room_id)
         server.handlers[DIRECTORY] = respond_with(503)
-        with pytest.raises(UnreachableError, match="HTTP 503; check that the daemon is running"):
+        with pytest.raises(UnreachableError, match="HTTP 503; check that the node is running"):
             await client.room(room_id)
         assert not context_of(client).replica.is_suspect(room_id)
         server.handlers.clear()

@@ -1,8 +1,8 @@
 """Runs on a cluster's nodes, as root: `python3 -m unibus.deploy.node_installer VERB PATH [BUNDLE]`.
 
 `install` builds the uploaded release as `PATH/deployed`, and leaves new settings in `PATH/pending`. Both take effect
-only with `start`, so a node that reboots before its turn runs what it ran before. Each verb can be
-repeated after an interruption. Needs only the standard library, and never contacts a package index.
+only with `start`, so a node that reboots before its turn keeps its old release and settings. Each verb can be repeated
+after an interruption. This module needs only the standard library, and never contacts a package index.
 """
 
 import contextlib
@@ -112,7 +112,7 @@ def _replaces_shared_secret(path: Path, uploaded_files: Path) -> bool:
 
 
 def start(path: Path) -> None:
-    """Switch to what was deployed, enable the service and restart it. Switch back if it does not become ready."""
+    """Switch to the deployed release and settings, and enable and restart the service. Switch back if that fails."""
     switched = _switch(path)
     _systemctl("enable", SERVICE)
     try:
@@ -132,7 +132,8 @@ def switch_back(path: Path) -> str:
     replaced = [target for target in _settings_files(path) if (path / _REPLACED / target.name).exists()]
 
     def restart() -> None:
-        if not release.find_previous(path):  # otherwise the switch has failed, and the release keeps its settings
+        # If a previous release is still linked, going back has failed, so the new release keeps its settings.
+        if not release.find_previous(path):
             for target in replaced:
                 _copy(target, path / _PENDING / target.name)
                 _copy(path / _REPLACED / target.name, target)
@@ -157,7 +158,7 @@ def _switch(path: Path) -> bool:
     pending = path / _PENDING
     if release.find(path) == deployed and not pending.exists():
         return False
-    pending.mkdir(exist_ok=True)  # until the node has started
+    pending.mkdir(exist_ok=True)  # marks the switch as unfinished until the node has started
     for target in _settings_files(path):
         if (pending / target.name).exists() and _differs(pending / target.name, target):
             with contextlib.suppress(FileNotFoundError):
@@ -191,7 +192,7 @@ def _copy(source: Path, target: Path, *, secret: bool = False) -> None:
 def _stamp(*markers: Path) -> None:
     for marker in markers:
         marker.touch()
-    time.sleep(1)  # these times are compared with the service's start, in whole seconds
+    time.sleep(1)  # the markers' times are compared with the service's start time, in whole seconds
 
 
 def _systemctl(*arguments: str) -> None:

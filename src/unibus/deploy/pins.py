@@ -1,7 +1,8 @@
 """Extracts the runtime dependencies from `requirements.lock`, leaving out development tools.
 
-The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected. The Dockerfile
-runs this module to print the requirements, so it needs only the standard library. Its arguments name extras to add.
+The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected. The Dockerfile runs
+this module to print the requirements, so the module imports only the standard library. The command's arguments name the
+extras to add.
 """
 
 import re

@@ -36,7 +36,10 @@ def free_ports(count: int) -> list[int]:
 
 @cache
 def _reserve_block() -> Iterator[int]:
-    """Reserve a block and cycle through it. A UDP socket on its first port is the lock, held until exit."""
+    """Reserve a block of ports, and return an endless iterator over the block.
+
+    The lock is a UDP socket on the block's first port, which stays open until the process exits.
+    """
     limit = _MAX_PORT
     with contextlib.suppress(OSError, ValueError, IndexError):
         limit = int(_EPHEMERAL_RANGE_FILE.read_text().split()[0])

@@ -1,9 +1,11 @@
 """Builds immutable releases of unibus, and switches between them.
 
-`ROOT/releases/<id>` is a virtual environment whose id covers both the code and the interpreter. It counts only once
-it is complete and on disk. `ROOT/current` and `ROOT/previous` are links to complete releases, and each change to them
-is one rename, so a crash at any point leaves a release that runs. Hold `lock` while changing `ROOT`. From `switch`
-until `confirm`, a release is on trial: `ROOT/fallback` links to the last one that worked, and `previous` is unchanged.
+`ROOT/releases/<id>` is a virtual environment whose id covers both the code and the interpreter. A release is used only
+once it is complete and on disk. `ROOT/current` and `ROOT/previous` are links to complete releases, and each change to a
+link is one rename, so a crash at any point leaves a release that runs. Hold `lock` while changing `ROOT`.
+
+From `switch` until `confirm`, the current release is on trial: `ROOT/fallback` links to the last release that worked,
+and `ROOT/previous` is unchanged.
 
 This module needs only the standard library. `PYTHONPATH=src python3 -m unibus.deploy.release ROOT` builds a checkout's
 release and prints its path.
@@ -37,10 +39,10 @@ FALLBACK = "fallback"
 _PACKAGE = Path(__file__).resolve().parents[1]
 _CARRIED = "unibus/_source/"
 SOURCE = _PACKAGE / "_source" if (_PACKAGE / "_source").is_dir() else _PACKAGE.parents[1]
-"""The checkout, or the installed copy of those of its files that pyproject.toml puts in the wheel."""
+"""The root of the checkout. In an installed package, the directory with the checkout's files from the wheel."""
 _COMPLETE = "complete"
 _DATA_FORMATS = "data-formats.json"
-# A checkout may have other files among these, such as keys, an editor's copies and hidden caches.
+# The files to put in a wheel. A checkout may also contain keys, an editor's backup copies and hidden caches.
 _PACKAGED = re.compile(
     r"unibus(/(?!__pycache__/)[^./][^/]*)*(\.(py|typed|js|json|css|html|md|sh|png|svg|woff2)|/LICENSE)"
 )
@@ -76,7 +78,7 @@ def write_wheel(directory: Path, checkout: Path | None = None) -> Path:
 
 
 def read_pins(wheel: Path) -> list[Pin]:
-    """Return the hashed runtime dependencies that a wheel carries. Raises InvalidInputError for another file."""
+    """Return the hashed runtime dependencies of a unibus wheel. Raises InvalidInputError if it is not such a wheel."""
     files = _read_package(wheel)
     project = tomllib.loads(files[f"{_CARRIED}pyproject.toml"].decode())["project"]
     return runtime_pins(files[f"{_CARRIED}requirements.lock"].decode(), project["dependencies"])
@@ -120,7 +122,10 @@ def build(root: Path, wheel: Path) -> Path:
 
 
 def build_from(release: Path, requirements: Sequence[str], programs: Sequence[Path] = ()) -> Path:
-    """Like `build`, from the lines of a hashed requirements file. `programs` are copied into the release's `bin`."""
+    """Build the release in the directory `release` unless it is complete, and return that directory.
+
+    `requirements` are the lines of a hashed requirements file. `programs` are copied into the release's `bin`.
+    """
     if (release / _COMPLETE).exists():
         return release
     shutil.rmtree(release, ignore_errors=True)
@@ -148,7 +153,7 @@ def find(root: Path, link: str = CURRENT) -> Path | None:
 
 
 def runs(release: Path) -> bool:
-    """Return whether a release exists and its interpreter still finds it."""
+    """Return whether a release exists, and its interpreter can still import unibus."""
     with contextlib.suppress(InvalidInputError):
         run_step("python", [release / "bin/python", "-I", "-c", "import unibus"])
         return True
@@ -176,9 +181,9 @@ def find_previous(root: Path) -> Path | None:
 
 
 def switch(root: Path, release: Path, data_dir: Path | None = None) -> None:
-    """Make `release` current, on trial if it replaces another one.
+    """Make `release` the current release. If it replaces another release, it is on trial until `confirm`.
 
-    Pass the node's `data_dir` if there is one, so that `switch_back` can tell whether it has been migrated since.
+    Pass the node's `data_dir` if there is one, so that `switch_back` can detect a later migration of the data.
     """
     current = find(root)
     if current and current != release and not is_on_trial(root):
@@ -189,7 +194,7 @@ def switch(root: Path, release: Path, data_dir: Path | None = None) -> None:
 
 
 def confirm(root: Path) -> None:
-    """Keep the current release. The one that it replaced becomes the previous one."""
+    """End the current release's trial. The release that it replaced becomes the previous release."""
     if is_on_trial(root):
         (root / FALLBACK).replace(root / PREVIOUS)
         sync(root)
@@ -234,13 +239,13 @@ def _check_previous(root: Path, data_dir: Path) -> None:
 
 
 def read_data_formats(data_dir: Path) -> dict[str, int]:
-    """Return the versions of what a node has stored, by the markers in docs/reference/compatibility.md."""
+    """Return the format versions of a node's data, from the markers that docs/reference/compatibility.md lists."""
     streams = b"".join(path.read_bytes() for path in data_dir.glob("nats/jetstream/*/streams/KV_*/meta.inf"))
     markers = {
         "data directory": re.findall(r"format-(\d+)", " ".join(path.name for path in data_dir.glob("format-*"))),
         "KV bucket": re.findall(rb'"unibus-format":"(\d+)"', streams),
     }
-    # A node undoes a migration that was never used, from the copy that the first name links to.
+    # Prefer the copy that the `.undo` file links to: a node undoes a migration that was never used from that copy.
     if store := next(filter(Path.exists, (data_dir / "unibus.sqlite3.undo", data_dir / "unibus.sqlite3")), None):
         uri = f"{store.resolve().as_uri()}?mode=ro"
         with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True)) as db:

@@ -1,1 +1,1 @@
-"""A cluster's description in `nodes.env`, and the files made from it: certificates, settings and the bundle."""
+"""Parses a cluster's description in `nodes.env`, and generates its certificates, settings and bundle."""

@@ -45,7 +45,7 @@ for name in "$@" {UNIT_PATH}; do
 done
 exit 0
 """
-"""Read-only. Takes the installation path, followed by the relative names of the files to hash."""
+"""The script changes nothing. Its arguments are the installation path and the relative names of the files to hash."""
 
 _KINDS = "machine|python|venv|release|replaced|pending|data|installed|rekeyed|interrupted|lacks|setting|started|sum"
 _LINE = re.compile(rf"(?P<kind>{_KINDS}) (?P<value>[A-Za-z0-9_.-]+)(?: (?P<name>[A-Za-z0-9_./-]+))?")

@@ -14,7 +14,7 @@ BUNDLE = "cluster/build/bundle"
 NATS_SERVER = "cluster/nats-server"
 UNIT = "cluster/membershipd-cluster.service"
 STANDALONE_NODES = "nodes.env"
-"""Replaces `NODES` in a directory that is not part of a checkout."""
+"""The name that is used instead of `NODES` in a directory that is not part of a checkout."""
 
 KINDS: tuple["CertificateKind", ...] = ("route", "server")
 SETTINGS = "cluster.env"

@@ -21,7 +21,7 @@ IpAddress = IPv4Address | IPv6Address
 
 MAX_NODES = 9
 NO_WIREGUARD = "-"
-_RESERVED_NAME = "unibus"  # the daemon's default, which it rejects in a cluster
+_RESERVED_NAME = "unibus"  # the daemon's default node name, which the daemon rejects in a cluster
 _SSH_PORT = 22
 _USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 _HOST = re.compile(r"(?=.{1,253}\Z)(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?")
@@ -31,7 +31,10 @@ _SYSTEM_DIRS = frozenset(
 )
 """Top-level directories not to install into. The service's sandbox also hides `home` and `tmp`."""
 _FORBIDDEN_PARENTS = (DATA_DIR, "/var/tmp")  # noqa: S108 - a deny list
-"""In the data directory, the service could replace programs that root runs. Its sandbox hides `/var/tmp`."""
+"""Directories not to install into.
+
+In the data directory, the service could replace programs that root runs. The service's sandbox hides `/var/tmp`.
+"""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
 DAEMON_SETTINGS = frozenset(
@@ -76,7 +79,7 @@ class ClusterSpec:
 
     @property
     def uses_wireguard(self) -> bool:
-        """Whether routes use WireGuard. Every node dials every other, so all of them must have it."""
+        """Whether routes use WireGuard. Every node dials every other node, so all nodes need a WireGuard address."""
         return all(node.wireguard is not None for node in self.nodes)
 
     def route_host(self, node: NodeSpec) -> IpAddress | str:

@@ -20,9 +20,9 @@ from unibus.errors import InvalidInputError
 
 
 def find_nodes_file(path: Path) -> Path:
-    """Return the operator's copy of the tracked `nodes.env` at `path` if there is one, or else `path`.
+    """Return the operator's `nodes.local.env` beside the tracked `nodes.env` at `path` if it exists, or else `path`.
 
-    The two are never merged, since `git pull` could then change a running cluster's settings.
+    The two files are never merged, since `git pull` could then change a running cluster's settings.
 
     Raises:
         InvalidInputError: Both files have been edited, so one set of changes would be ignored.
@@ -92,9 +92,9 @@ def generate_certs(base: Path, mode: certificate_plan.RenewalMode, *, now: float
 
 
 def renew_due_certs(base: Path, *, now: float, random: RandomBytes) -> list[str]:
-    """Like `generate_certs`, but only if a node's certificate is missing, invalid or about to expire.
+    """Renew the certificates if a node's certificate is missing, invalid or about to expire. Return the paths written.
 
-    Otherwise the CAs' keys are not needed, so they can be kept offline.
+    If nothing is due, the CAs' keys are not needed, so the operator can keep those keys offline.
     """
     cluster = read_cluster(base)
     horizon = now + certificate_plan.EXPIRY_WARNING_SECONDS

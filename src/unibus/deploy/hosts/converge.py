@@ -1,8 +1,8 @@
-"""Brings the hosts to the state that the generated files describe, from whatever state they are in.
+"""Brings the hosts from any state to the state that the generated files describe.
 
-Every decision comes from the hosts' facts, not from a record of earlier runs, so it can be repeated after any failure.
-Stopped nodes are installed and started first, because the running ones can only be changed once the cluster can do
-without each of them.
+Every decision is based on the hosts' facts, not on a record of earlier runs, so a run can be repeated after any
+failure. Stopped nodes are installed and started first, because a running node can be changed only once the cluster has
+quorum without that node.
 """
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ _HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)
 
 
 def check_has_secrets(base: Path, facts: Mapping[str, HostFacts]) -> None:
-    """Refuse to generate new CAs or a new secret for an existing cluster, as a second checkout would.
+    """Refuse to generate new CAs or a new secret for an existing cluster, which a run from a second checkout would do.
 
     Raises:
         ForbiddenError: The hosts have data, but `base` lacks the files that they were deployed from.
@@ -91,7 +91,7 @@ def _explain_lag(health: Mapping[str, HealthCheckResult]) -> str:
 
 
 def _predict(name: str, facts: HostFacts, steps: list[DeployStep]) -> HostFacts:
-    """Return a host's facts as they will be once it has been started if it was stopped, and `steps` have run."""
+    """Return a host's expected facts after a real run, which starts a stopped host and carries out `steps`."""
     if not facts.started_at:
         return HostFacts(installed_at=1, started_at=2)
     if only_reloads([step for step in steps if step.node.name == name]):

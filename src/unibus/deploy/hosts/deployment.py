@@ -1,7 +1,7 @@
 """Plans a deployment from the desired state, the hosts' state and the cluster's health. Does no I/O.
 
-A change that needs a restart is never made while the other nodes lack quorum. Renewed certificates need none, and may
-be what restores quorum. Starting services is left to `rollout`.
+A change that needs a restart is never made while the other nodes lack quorum. Renewed certificates need no restart and
+may restore quorum, so they are installed regardless. Starting services is left to `rollout`.
 """
 
 from collections.abc import Collection, Mapping
@@ -55,9 +55,9 @@ def plan(
 ) -> list[DeployStep]:
     """Plan the steps that bring the nodes, or `only` some of them, up to date, in execution order.
 
-    `remote` and `health` are by node name, and `remote` lacks the nodes that are unreachable over ssh. `stopped` means
-    that the operator confirms that the cluster was stopped on purpose. With `will_start`, stopped nodes are about to be
-    started, so those that are already installed need no quorum.
+    `remote` and `health` are keyed by node name, and `remote` omits the nodes that are unreachable over ssh. With
+    `stopped`, the operator confirms that the cluster was stopped on purpose. With `will_start`, the stopped nodes are
+    about to be started, so changing a stopped node that is already installed needs no quorum.
 
     Raises:
         ForbiddenError: Deploying is unsafe or impossible. The message lists every reason.
@@ -121,7 +121,7 @@ def _check_requirements(node: NodeSpec, facts: HostFacts) -> list[str]:
 
 
 def _check_settings(cluster: ClusterSpec, node: NodeSpec, facts: HostFacts) -> list[str]:
-    """Reject the changes that a rolling restart cannot apply."""
+    """Return a message for each changed setting that a rolling restart cannot apply."""
     problems = []
     if facts.has_data:
         if (name := facts.settings.get("CLUSTER_NAME", cluster.name)) != cluster.name:

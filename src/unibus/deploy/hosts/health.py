@@ -98,7 +98,7 @@ def fetch_node_health(
 
 
 def describe_damage(health: Mapping[str, HealthCheckResult], *, ignore: str = "") -> str:
-    """Explain why no node may be stopped, or return "" if no replica is damaged except on the node `ignore`."""
+    """Explain which damaged replica forbids stopping a node, or return "". The node `ignore` does not count."""
     for node in health.values():
         for replica in node.damaged:
             if replica.node != ignore:
@@ -116,7 +116,7 @@ def can_lose(cluster: ClusterSpec, names: Iterable[str], health: Mapping[str, He
 
 
 def find_unapplied_settings(cluster: ClusterSpec, health: Mapping[str, HealthCheckResult]) -> list[str]:
-    """List what `nodes.env` asks for that installing and restarting cannot change, each with its remedy."""
+    """List the settings in `nodes.env` that installing and restarting cannot apply, each with its remedy."""
     reports = [state.report for state in health.values() if state.report and state.quorum]
     problems = []
     replicas = max((report.store.replicas or 0 for report in reports), default=0)

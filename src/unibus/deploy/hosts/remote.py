@@ -30,7 +30,7 @@ from unibus.deploy.hosts.deployment import DeployStep, DesiredState, StepKind
 from unibus.errors import InvalidInputError
 
 CommandRunner = Callable[[list[str], str], str]
-"""The signature of `run`."""
+"""A function that runs a command with the given standard input, and returns its output, as `run` does."""
 ServiceVerb = Literal["start", "restart", "stop", "switch back"]
 
 _UNIT_NAME = Path(UNIT_PATH).name
@@ -145,7 +145,7 @@ def step_command(step: DeployStep, base: Path, bundle: str, upload_dir: Path, ss
 
 
 def service_command(verb: ServiceVerb, node: NodeSpec, ssh: Ssh) -> list[str]:
-    """Return the command that controls a node's service. Starting enables it, and applies what was deployed."""
+    """Return the command that controls a node's service. A start also enables it, and applies the deployment."""
     if verb == "stop":
         return ssh.root_command(node, "systemctl", verb, SERVICE)
     action = "switch-back" if verb == "switch back" else "start"

@@ -1,11 +1,13 @@
 """Decides which node to start or restart next. Does no I/O.
 
-Stopped nodes are started first, each as soon as the previous one responds: starting a node is always safe, and a new
-cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, each once all are in
-sync. A degradation that leaves them in sync, such as a full quota, counts only if it began with a node's restart.
+Stopped nodes are started first, each as soon as the previous node responds: starting a node is always safe, and a new
+cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, and each restart waits
+until all nodes are in sync. A problem that leaves the nodes in sync, such as a full quota, holds up the rollout only if
+the problem began with a node's restart.
 
-A node is never stopped while the others lack quorum, except to roll out a new secret or route CA. Restarted nodes then
-cannot talk to the rest, and once they form a majority, writes pause until they have elected a leader.
+A node is never stopped while the other nodes lack quorum, except to roll out a new secret or route CA. The restarted
+nodes then cannot talk to the remaining nodes. Once the restarted nodes form a majority, writes pause until those nodes
+have elected a leader.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -64,9 +66,9 @@ def next_action(
 ) -> Action:
     """Choose the next step of a rollout.
 
-    `facts` and `health` are by node name. `done` lists the nodes started or restarted so far, in order, and
-    `was_healthy` those that were not degraded when the rollout began. `restart_all` also restarts nodes that are up to
-    date.
+    `facts` and `health` are keyed by node name. `done` lists the nodes that were started or restarted so far, in order.
+    `was_healthy` lists the nodes that were not degraded when the rollout began. `restart_all` also restarts nodes that
+    are up to date.
     """
     if missing := [node.name for node in cluster.nodes if not facts[node.name].installed_at]:
         return Abort(f"nothing is installed on {', '.join(missing)}: run unibus cluster up --yes")
@@ -93,7 +95,7 @@ def next_action(
 
 
 def log_advice(cluster: ClusterSpec, name: str) -> str:
-    """Say how to read a node's log."""
+    """Return advice on how to read a node's log."""
     node = cluster.node(name)
     return f"see ssh {node.user}@{node.public} {'' if node.user == 'root' else 'sudo '}journalctl -n 20 -u {SERVICE}"
 
@@ -125,7 +127,7 @@ def _choose_restart(
 ) -> Action:
     if reason := describe_damage(health):
         return Abort(reason)
-    # Restart unhealthy nodes first: one may have stopped an earlier rollout, and a restart may fix it.
+    # Restart unhealthy nodes first: such a node may have stopped an earlier rollout, and a restart may fix it.
     unhealthy = (
         [] if done or new_secret else [node.name for node in cluster.nodes if not _is_healthy(node.name, health)]
     )

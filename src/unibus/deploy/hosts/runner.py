@@ -20,7 +20,7 @@ _POLL_INTERVAL = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ClusterRunner:
-    """Runs commands on a cluster's hosts. Methods raise `UnreachableError` if one fails or a wait times out.
+    """Runs commands on a cluster's hosts. Methods raise `UnreachableError` if a command fails or a wait times out.
 
     Attributes:
         base: The deploy directory.
@@ -66,7 +66,10 @@ class ClusterRunner:
                 self._run(step.node, f"{step.kind} {', '.join(step.names)}".strip(), command)
 
     def control(self, verb: remote.ServiceVerb, name: str) -> str:
-        """Start, restart, stop or switch back a node. The output of a start is empty unless the node switched."""
+        """Start, restart, stop or switch back a node, and return the command's output.
+
+        A start or restart has output only if the node switched to a new release or new settings.
+        """
         node = self.cluster.node(name)
         try:
             return self._run(node, verb, remote.service_command(verb, node, self.ssh))

@@ -1,7 +1,7 @@
-"""The nightly archive with the services' state.
+"""Packs, validates and describes the state archive: the nightly copy of the services' settings, profiles and keys.
 
-Anyone who knows the public key can forge it. So it can name no file outside `config/` and `tls/`, and no text that
-would change the meaning of a unit, a Caddy site or a command that root runs.
+Anyone who knows the backup's public key can forge an archive. Unpacking therefore rejects any file outside `config/`
+and `tls/`, and any text that would change the meaning of a unit, a Caddy site or a command that root runs.
 """
 
 import io
@@ -36,17 +36,17 @@ class Manifest(BaseModel):
     """The archive's `services.json`.
 
     Attributes:
-        needs: The paths that the bots' commands and the settings name.
-        server_owner: If `unibus serve` wrote the archive, the name of its interface's profile.
-        server_origin: That server's address.
-        server_has_node: Whether that server ran the node.
+        needs: The existing paths that the bots' commands and the settings mention. A restore reports missing ones.
+        server_owner: The name of the web interface's profile if `unibus serve` wrote the archive, and otherwise "".
+        server_origin: The public address of that whole server.
+        server_has_node: Whether that whole server ran the node.
     """
 
     version: int = _FORMAT.version
     home: str
     services: list[Service]
     needs: list[str]
-    time: str = ""  # as in the name of the file, which anyone who stores it can change
+    time: str = ""  # repeats the time in the file's name, because whoever stores the file can rename it
     server_owner: str = ""
     server_origin: str = ""
     server_has_node: bool = False
@@ -58,7 +58,7 @@ class Manifest(BaseModel):
 
 
 def pack(manifest: Manifest, files: dict[str, bytes]) -> bytes:
-    """Return the archive, a tar file. It has identities, so it must not be written to a disk unencrypted."""
+    """Return the archive as a tar file. The archive contains private keys, so never write it to disk unencrypted."""
     contents = {_MANIFEST: json.dumps(manifest.model_dump(), indent=2).encode(), **files}
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -71,7 +71,10 @@ def pack(manifest: Manifest, files: dict[str, bytes]) -> bytes:
 
 
 def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, bytes]]:
-    """Check the archive `data` from `path`, and return its contents with `home` in place of the old home directory."""
+    """Validate the archive `data`, which was read from `path`, and return its manifest and its other files.
+
+    Paths under the old host's home directory are rewritten to be under `home`.
+    """
     files = _read_files(path, data)
     manifest = _FORMAT.parse(path, files.pop(_MANIFEST, b""), _parse_manifest)
     original_name = STATE.format(manifest.time)
@@ -94,12 +97,12 @@ def unpack(path: Path, data: bytes, home: Path) -> tuple[Manifest, dict[str, byt
 
 
 def describe(manifest: Manifest, files: dict[str, bytes]) -> Iterator[str]:
-    """Yield the lines that show what an archive would run, and where that would connect."""
+    """Yield lines that show which services a restored archive would run, and where those services would connect."""
     if manifest.server_owner:
         yield f"a whole server at {manifest.server_origin}, as {manifest.server_owner}"
     yield from map(_describe_service, manifest.services)
     for name, data in files.items():
-        if name.endswith(".env"):  # with its comments, since systemd may read them as part of a quoted value
+        if name.endswith(".env"):  # show comments too, because systemd may read a comment as part of a quoted value
             for line in filter(None, fsdecode(data).splitlines()):
                 yield f"{Path(name).name}: " + _SECRET.sub(r"\1(hidden)", line)
         elif _PROFILE_NAME.fullmatch(name):
@@ -140,12 +143,12 @@ def _is_valid(service: Service) -> bool:
 
 
 def _move_service(service: Service, old_home: str, home: Path) -> Service:
-    """Return the service as the new host installs it."""
+    """Return the service with its paths moved to the new home directory, and with no release installed yet."""
     moved = replace(service, release="", digest="")
     if service.directory:
         directory = Path(_move_home(service.directory, old_home, home))
         moved.directory = str(units.check_path(directory))
-    if service.kind == "backup":  # the user is shown only its recipients, so the archive's script must not run
+    if service.kind == "backup":  # the user reviews only the recipients, so rebuild the script instead of trusting it
         moved.recipients = tuple(_move_home(recipient, old_home, home) for recipient in service.recipients)
         moved.arguments = (units.backup_script(moved.recipients, service.keep),)
     else:

@@ -1,4 +1,4 @@
-"""Downloads a backup of a running bus, and keeps it only if it can be restored."""
+"""Downloads a backup of a running bus, and keeps the backup only if a test restore succeeds."""
 
 import shutil
 from collections.abc import Callable, Iterator, Sequence
@@ -19,13 +19,13 @@ Connect = Callable[[], AbstractAsyncContextManager[Client]]
 
 @dataclass(frozen=True, slots=True)
 class BusBackup:
-    """How to take a backup.
+    """Takes a verified backup of a running bus.
 
     Attributes:
         connect: Connects as an admin or a backup user.
-        progress: Called as the stages advance.
-        nats_server: The binary that test-restores the messages, or None for the installed one.
-        allow_message_loss: Take it even if the node has lost messages.
+        progress: Called with each stage's progress.
+        nats_server: The binary that test-restores the messages, or None for the installed nats-server.
+        allow_message_loss: Whether to take the backup even if the node has lost messages.
     """
 
     connect: Connect
@@ -34,7 +34,7 @@ class BusBackup:
     allow_message_loss: bool = False
 
     async def save(self, file: Path) -> tuple[str, int]:
-        """Create `file`, and return the bus's id and the file's size in bytes."""
+        """Write the backup to `file`, and return the bus's id and the file's size in bytes."""
         async with self.connect() as client:
             self.progress("waiting for the node", 0, None)
             size = await client.admin.backup(
@@ -45,7 +45,10 @@ class BusBackup:
     async def save_encrypted(
         self, file: Path, recipients: Sequence[str], scratch: Path | None = None
     ) -> tuple[str, int]:
-        """Like `save`, encrypted with age. Meanwhile the plaintext is in `scratch`, by default $TMPDIR."""
+        """Write the backup to `file`, encrypted with age, and return the bus's id and the file's size in bytes.
+
+        Until it is encrypted, the plaintext is stored in `scratch`, which defaults to $TMPDIR.
+        """
         await age.check_recipients(recipients)
         async with create_atomically(file) as (output, partial):
             with plaintext_directory(scratch) as directory:
@@ -65,7 +68,10 @@ class BusBackup:
 
 @contextmanager
 def _scratch_directory(download: Path) -> Iterator[Path]:
-    """Create a directory named after `download`. That file is locked, so an existing one is from a killed backup."""
+    """Yield a temporary directory that is named after `download`.
+
+    This process has locked `download`, so an existing directory with that name was left by a killed backup.
+    """
     directory = download.with_suffix(".verify")
     shutil.rmtree(directory, ignore_errors=True)  # does not follow symbolic links
     try:

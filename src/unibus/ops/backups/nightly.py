@@ -1,4 +1,4 @@
-"""The nightly job: makes room, writes the bus and the services' state to two encrypted files, and deletes old ones."""
+"""The nightly job: frees disk space, backs up the bus and the services' state, and deletes old backups."""
 
 import asyncio
 import shutil
@@ -29,13 +29,13 @@ _SCRATCH_PREFIX = "unibus-nightly-"
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """Where the backups go.
+    """The settings of the nightly backup.
 
     Attributes:
-        directory: It must exist.
-        recipients: The age or SSH public keys to encrypt to, or files that list some.
-        keep: How many nights to keep.
-        scratch: Where the plaintext is meanwhile.
+        directory: The directory for the backups, which must exist.
+        recipients: The age or SSH public keys to encrypt to, or files that list such keys.
+        keep: How many nightly backups to keep.
+        scratch: The directory that holds the plaintext until it is encrypted.
     """
 
     directory: Path
@@ -47,7 +47,10 @@ class Job:
 async def back_up(
     installation: Installation, profile: Profile, connect: Connect, report: Callable[[str], None]
 ) -> None:
-    """Do the work of the service `backup`, whose `profile` `connect` uses. Raises as `write_night`."""
+    """Take the nightly backup with the settings of the installed service `backup`.
+
+    `profile` must be the profile that `connect` uses. Raises `ConstraintError` if there is not enough disk space.
+    """
     service = installation.services["backup"]
     job = Job(Path(service.directory), service.recipients, service.keep)
     pack_state = partial(state.pack, installation, profile, state.ServerContents())
@@ -57,16 +60,16 @@ async def back_up(
 async def write_night(
     job: Job, data_dir: Path, pack_state: Callable[[str], bytes], connect: Connect, report: Callable[[str], None]
 ) -> int:
-    """Write the night's two files, and delete the copies for which there is no space, or that exceed `keep`.
+    """Write a backup of the bus and a state archive. Delete older backups that exceed `keep` or the disk's space.
 
-    It blocks the event loop while it reads files, so run it in a process of its own.
+    This function blocks the event loop while it reads files, so run it in a separate process.
 
     Args:
-        job: Where they go.
-        data_dir: The node's, if it is on this host.
-        pack_state: Returns the archive of the services' state, given the night's time.
+        job: The backup's settings.
+        data_dir: The node's data directory, which need not exist if the node runs on another host.
+        pack_state: Returns the state archive, given the backup's timestamp.
         connect: Connects as an admin or a backup user.
-        report: Is told of the backup, and of each copy that is deleted to make room.
+        report: Called with a line for the new backup, and for each backup that is deleted to free space.
 
     Returns:
         The size of both files in bytes.
@@ -80,12 +83,12 @@ async def write_night(
     now = nights.format_now()
     _delete_leftovers(job)
     nights.delete_surplus(directory, job.keep)
-    # The bus's plaintext is in this directory too, so that the next night finds what is left of it.
+    # The bus's plaintext goes into this directory too, so that after a crash the next backup finds and deletes it.
     with plaintext_directory(job.scratch, _SCRATCH_PREFIX) as scratch:
         for path, size in _estimate_space(data_dir, directory, job.scratch):
             _make_room(job, path, size, report)
         try:
-            # The state is read first. If it were newer than the bus, the restored services would report a rollback.
+            # Read the state first. If it were newer than the bus's backup, restored services would report a rollback.
             packed = pack_state(now)
         finally:  # one damaged profile must not stop the backups of the bus
             file = directory / BUS.format(now)
@@ -98,32 +101,35 @@ async def write_night(
 
 
 def _delete_leftovers(job: Job) -> None:
-    """Delete what a power failure has left of an earlier night."""
+    """Delete the partial files and the plaintext that an interrupted backup has left, such as after a power failure."""
     for unfinished in job.directory.glob(f".{BUS.format('*')}.part"):
         unfinished.unlink()
     for unfinished in job.directory.glob(PARTIAL_PREFIX + STATE.format("*")):
         unfinished.unlink()
     for scratch in job.scratch.glob(f"{_SCRATCH_PREFIX}*"):
-        shutil.rmtree(scratch, ignore_errors=True)  # it may be another user's
+        shutil.rmtree(scratch, ignore_errors=True)  # the directory may belong to another user
 
 
 def _estimate_space(data_dir: Path, directory: Path, temporary_dir: Path) -> list[tuple[Path, int]]:
-    """Return the bytes that must be free on the disk of each path, in the order in which to make room."""
+    """Return each path with the bytes that must be free on its disk, in the order in which to free the space."""
     plaintext = disk_usage(data_dir)
     times = nights.list_times(directory, BUS)
     if times and not (data_dir / MESSAGES_DIR).exists():  # the bus, or its nats-server, is elsewhere
         plaintext += (directory / BUS.format(times[-1])).stat().st_size
-    # Beside the plaintext, there are the node's copies, then those of the verification, then the encrypted file.
+    # Besides the plaintext, the node's copies, the verification's copies and the encrypted file need space in turn.
     copy = max(plaintext, backup_space(data_dir))
     return [
-        (directory, 0),  # gives the node its space back, even if no backup fits
+        (directory, 0),  # gives the node its disk space back, even if no new backup fits
         (directory, copy),
         (temporary_dir, plaintext + copy),
     ]
 
 
 def _make_room(job: Job, path: Path, size: int, report: Callable[[str], None]) -> None:
-    """Delete older backups until the disk of `path` has room for `size` bytes, or none if that would not be enough."""
+    """Delete older backups until the disk of `path` has room for `size` bytes.
+
+    If deleting all expendable backups would not be enough, delete none and raise `ConstraintError`.
+    """
     directory = job.directory
     disk = shutil.disk_usage(path)
     needed = size + 2 * reserve_size(disk.total)  # a node reports low space well before it reaches its reserve

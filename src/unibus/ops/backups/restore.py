@@ -1,8 +1,8 @@
-"""Puts the contents of a nightly backup on a new host. It replaces no file, and can be repeated after an interruption.
+"""Restores a nightly backup on a new host. A restore replaces no file, and can be repeated after an interruption.
 
 The steps are `prepare_restore`, `restore_bus` if it is needed, `write_files`, `tell_interfaces`,
-`sign_out_administrators`, and `finish_restore` once the services run. The archive can be forged, so have `describe`
-confirmed before the second step, and `describe_access` before any service starts.
+`sign_out_administrators`, and `finish_restore` once the services run. The archive can be forged, so the user must
+confirm the output of `describe` before the second step, and the output of `describe_access` before any service starts.
 """
 
 import os
@@ -37,13 +37,13 @@ class HostRestore:
     """A restore that has been checked, and has written nothing yet.
 
     Attributes:
-        installation: The new host's.
-        directory: Where the nightly backups are.
-        bus_time: The night of the bus's backup.
-        state_time: The night of the archive, which can be an earlier one.
-        key: The private key, or its file.
-        manifest: The archive's.
-        files: The archive's other files, by name.
+        installation: The installation on the new host.
+        directory: The directory with the nightly backups.
+        bus_time: The timestamp of the bus's backup.
+        state_time: The timestamp of the state archive, which can be earlier than `bus_time`.
+        key: The private key that decrypts the backup, or the path of the key's file.
+        manifest: The state archive's manifest.
+        files: The state archive's other files, by name.
     """
 
     installation: Installation
@@ -61,7 +61,7 @@ class HostRestore:
 
     @property
     def needs_bus(self) -> bool:
-        """Whether the old host had a node, whose data is not here yet."""
+        """Whether the old host ran a node, and this host does not have the node's data yet."""
         return self.manifest.includes_node and not _has_bus(self.installation)
 
     @property
@@ -70,7 +70,7 @@ class HostRestore:
         return sorted(self.manifest.services, key=lambda service: (not service.is_central, service.kind == "backup"))
 
     def describe(self) -> list[str]:
-        """Return the lines that show what would run, and what this host lacks for that."""
+        """Return lines that show which services would run, and which files that they need are missing on this host."""
         lines = [f"{self.directory / STATE.format(self.state_time)} contains:"]
         lines += [f"  {line}" for line in archive.describe(self.manifest, self.files)]
         targets = _locate(self.installation, self.files)
@@ -85,7 +85,7 @@ class HostRestore:
         return lines
 
     async def restore_bus(self) -> RestoreSummary:
-        """Restore the node's data. Raises `ConstraintError` if that is not the bus of these services."""
+        """Restore the node's data. Raises `ConstraintError` if the archive's services belong to another bus."""
         data_dir = self.installation.data_dir
         self._begin()
         try:
@@ -101,12 +101,12 @@ class HostRestore:
             if not any(bus_id in content for content in self.files.values()):  # in a profile or its state file
                 raise ConstraintError(f"{self.bus_file} is not the bus of these services: move it and {data_dir} aside")
         except UnibusError:
-            self.installation.restore_marker.unlink()  # so that another night can be tried
+            self.installation.restore_marker.unlink()  # so that the user can try another backup
             raise
         return summary
 
     def write_files(self) -> None:
-        """Write the archive's files, except for those that exist: they may hold a revocation by now."""
+        """Write the archive's files. Existing files are kept, because they may record a later revocation."""
         self._begin()
         targets = _locate(self.installation, self.files)
         if self.manifest.server_origin:  # so that the server does not start on localhost by mistake
@@ -121,15 +121,16 @@ class HostRestore:
             replace(target, content)
 
     def tell_interfaces(self, bus: RestoreSummary) -> None:
-        """After `write_files`, have this host's pages announce the restore, instead of warning of missing messages.
+        """Make this host's web interfaces announce the restore, instead of warning of missing messages.
 
-        They learn it from their own files, because a malicious node could claim a restore too.
+        Call this after `write_files`. The restore is recorded in each interface's own preferences, because a malicious
+        node could claim a restore too.
         """
         for owner in list_profiles():
             for profile in [owner, *hosted_profiles(owner)]:
                 path = ProfileFile.UI_PREFERENCES.beside(profile.state_path)
                 has_interface = path.exists() or ProfileFile.UI_BROWSERS.beside(profile.state_path).exists()
-                with suppress(UnibusError):  # its interface reports a damaged file
+                with suppress(UnibusError):  # the web interface itself reports a damaged file
                     if has_interface and profile.pinned_bus() == bus.bus:
                         preferences = Preferences.load(path)
                         preferences.page.restored_from = bus.at
@@ -137,7 +138,7 @@ class HostRestore:
                         preferences.save(path)
 
     def sign_out_administrators(self) -> list[str]:
-        """After `write_files`, sign out the administrators' browsers in the archive, and return their names."""
+        """Sign out the restored admin browsers, and return the browsers' names. Call this after `write_files`."""
         restored = _locate(self.installation, self.files)
         names = []
         for profile in list_profiles():
@@ -146,7 +147,7 @@ class HostRestore:
         return names
 
     def describe_access(self) -> list[str]:
-        """After `write_files`, return the lines that show who gets access once the services start."""
+        """Return lines that show who gets access once the services start. Call this after `write_files`."""
         lines = ["these will work again, even if you revoked them after the backup:"]
         lines += [f"  {credential}" for credential in _list_credentials()] or ["  none"]
         settings = os.fsdecode(self.files.get("config/membershipd.env", b""))
@@ -157,7 +158,7 @@ class HostRestore:
         return lines
 
     def _begin(self) -> None:
-        """Record that a restore is under way, and move away a node that has no bus yet."""
+        """Record that a restore is under way, and move aside the data directory of a node that has no bus yet."""
         data_dir = self.installation.data_dir
         needs_room = self.manifest.includes_node or self.manifest.server_owner
         if needs_room and (data_dir / TOKEN_FILE).exists():
@@ -169,16 +170,16 @@ class HostRestore:
 
 
 async def prepare_restore(installation: Installation, directory: Path, key: Path | bytes) -> HostRestore:
-    """Decrypt and check the latest night in `directory`, or the one of an interrupted restore.
+    """Decrypt and validate the latest state archive in `directory`, or the archive that an interrupted restore used.
 
     Args:
-        installation: The new host's.
-        directory: Where the nightly backups are, or the directory above those of a whole server.
-        key: The age or SSH private key, the recovery code, or the file of either. That is read twice, so it cannot be
-            a pipe.
+        installation: The installation on the new host.
+        directory: The directory with the nightly backups. For a whole server, its parent directory works too.
+        key: The age or SSH private key, the recovery code, or a file that contains either. The file is read twice, so
+            it cannot be a pipe.
 
     Raises:
-        NotFoundError: There is no backup of the bus with its state.
+        NotFoundError: There is no backup of the bus with a state archive.
         InvalidInputError: The key is wrong, or the latest backup is dated in the future.
         BackupInvalidError: The archive is damaged or was not written by unibus.
         ConstraintError: This host has a bus, services or one of the archive's files already.
@@ -198,15 +199,15 @@ async def prepare_restore(installation: Installation, directory: Path, key: Path
 
 
 def finish_restore(installation: Installation) -> None:
-    """Record that all services run. Another restore is refused from now on."""
+    """Record that the restore is complete, once all services run. From now on, another restore is refused."""
     installation.restore_marker.unlink()
 
 
 def find_backup_directory(directory: Path) -> Path:
-    """Return the directory with the latest backups: `directory`, or a whole server's in it.
+    """Return whichever has the latest backup: `directory`, or a whole server's subdirectory of it.
 
     Raises:
-        InvalidInputError: Several servers have put their backups there.
+        InvalidInputError: `directory` has subdirectories with the backups of several servers.
     """
     servers = [path for path in sorted(directory.iterdir()) if age.is_bus_directory(path) and _find_latest(path)]
     if len(servers) > 1:
@@ -220,7 +221,7 @@ def _find_latest(directory: Path) -> str:
 
 
 def _choose_nights(directory: Path, resumed_time: str) -> tuple[str, str]:
-    """Return the times of the bus's backup and of the state to restore."""
+    """Return the timestamps of the bus's backup and of the state archive to restore."""
     bus_time = _find_latest(directory)
     if bus_time > nights.format_now():
         file = directory / BUS.format(bus_time)
@@ -228,7 +229,7 @@ def _choose_nights(directory: Path, resumed_time: str) -> tuple[str, str]:
     state_times = nights.list_times(directory, STATE, until=bus_time)
     if not state_times:
         raise NotFoundError(f"{directory} has no {BUS.format('TIME')} with its {STATE.format('TIME')}: copy both there")
-    if resumed_time in state_times:  # this host may have added a backup since
+    if resumed_time in state_times:  # this host may have taken a newer backup since the restore was interrupted
         return bus_time, resumed_time
     return bus_time, state_times[-1]
 
@@ -254,7 +255,10 @@ def _has_bus(installation: Installation) -> bool:
 
 
 def _list_leftovers(installation: Installation) -> list[Path]:
-    """Return the push key of a server that was started on a new volume, and is still waiting for its first run."""
+    """Return the pairing files of a server that was started on a new volume, and is still waiting for its first run.
+
+    Such a file holds only the server's push key, so a restore may delete it.
+    """
     if not (installation.data_dir / TOKEN_FILE).exists():
         return []
     pairing_files = installation.config_dir.glob(f"**/*.{ProfileFile.UI_BROWSERS}")

@@ -23,13 +23,13 @@ _PUBLIC_KEY = re.compile(r"^(?:age1|ssh-\S+ )\S+", re.MULTILINE)  # without an S
 
 @dataclass(frozen=True, slots=True)
 class ServerContents:
-    """What a whole server adds to the installed services, among which it need not be.
+    """The parts of a whole server to back up. A whole server need not be an installed service.
 
     Attributes:
-        profiles: The names of those that it uses.
-        has_node: Whether it runs the node.
-        owner: The name of its interface's profile.
-        origin: Its address.
+        profiles: The names of the profiles that the server uses.
+        has_node: Whether the server runs the node.
+        owner: The name of the web interface's profile.
+        origin: The server's public address.
     """
 
     profiles: frozenset[str] = frozenset()
@@ -39,7 +39,7 @@ class ServerContents:
 
 
 def pack(installation: Installation, own: Profile, server: ServerContents, time: str) -> bytes:
-    """Return the archive of the night `time`. `own` is a profile for the bus that is backed up."""
+    """Return the state archive with the timestamp `time`. `own` is a profile on the bus that is being backed up."""
     manifest = _read_manifest(installation, server, time)
     used = server.profiles | {service.profile for service in manifest.services}
     profiles = _select_profiles(used, own, has_node=manifest.includes_node)
@@ -79,14 +79,14 @@ def _read_files(installation: Installation, profiles: Iterable[Profile]) -> dict
 
     tls_dir = installation.data_dir / "tls"
     for path in tls_dir.glob("*"):
-        # With a link there, a restore would hand the node any of the user's files.
+        # Skip links that leave the directory. Otherwise a node could make a restore hand it any of the user's files.
         if path.is_file() and path.resolve().parent == tls_dir:
             files[f"tls/{path.name}"] = path.read_bytes()
     return files
 
 
 def _select_profiles(used: Collection[str], own: Profile, *, has_node: bool) -> Iterator[Profile]:
-    """Yield those that a service uses and, on a node's host, all others for its bus, such as the admin's."""
+    """Yield the profiles that a service uses. On a node's host, yield all the bus's profiles, such as the admin's."""
     for profile in list_profiles():
         is_for_this_bus = has_node and profile.pinned_bus() == own.pinned_bus()
         if is_for_this_bus or profile.name in used:
@@ -94,7 +94,7 @@ def _select_profiles(used: Collection[str], own: Profile, *, has_node: bool) -> 
 
 
 def _place(path: Path, config_dir: Path) -> Path:
-    """Return where a file is restored, which is always in the configuration directory."""
+    """Return the path at which a file is restored, which is always inside the configuration directory."""
     path = Path(os.path.normpath(path))
     if path.is_relative_to(config_dir):
         return path
@@ -102,7 +102,7 @@ def _place(path: Path, config_dir: Path) -> Path:
 
 
 def _list_mentioned_paths(installation: Installation) -> Iterator[str]:
-    """Yield whatever in the bots' commands and in the settings could be a path."""
+    """Yield every string in the bots' commands and in the settings that could be a path."""
     for service in installation.services.values():
         if service.kind == "bot":
             for word in (".", *service.arguments):
@@ -113,7 +113,10 @@ def _list_mentioned_paths(installation: Installation) -> Iterator[str]:
 
 
 def _inline_recipients(job: Service) -> Service:
-    """Replace each file of recipients by its keys. A new host has no such file, or another one under that name."""
+    """Return the service with each file of recipients replaced by the keys in that file.
+
+    On a new host, the file would be missing or have other contents.
+    """
     keys = []
     for recipient in job.recipients:
         text = read_text(Path(recipient)) if recipient.startswith("/") else recipient

@@ -1,4 +1,4 @@
-"""One backup of a whole server. The owner's profile takes it, and the owner's recovery code opens it."""
+"""Backs up a whole server. The owner's profile takes the backup, and the owner's recovery code decrypts it."""
 
 import time
 from collections.abc import Callable
@@ -25,16 +25,16 @@ from unibus.server.backup.age import BUS_DIRECTORY
 
 
 async def back_up_server(layout: ServerLayout, status: BackupStatus, report: Callable[[str], None]) -> None:
-    """Write the night's two files to the directory that `status` names, and record the success there.
+    """Back up the bus and the services' state to the directory in `status`, and save the success in the status file.
 
-    It blocks the event loop, so run it in a process of its own.
+    This function blocks the event loop, so run it in a separate process.
 
     Raises:
         ConstraintError: The owner has no recovery code, or there is not enough disk space.
         ForbiddenError: The owner is no admin, and there is no backup user.
         StartupError: The directory cannot be created.
     """
-    with FileLock(layout.root / "backup.lock"):  # one may have been started by hand
+    with FileLock(layout.root / "backup.lock"):  # the operator may have started another backup by hand
         started_at = time.time()
         installation = Installation(layout.root, layout.data_dir)
         owner = load_profile(status.owner)
@@ -46,7 +46,7 @@ async def back_up_server(layout: ServerLayout, status: BackupStatus, report: Cal
             raise ConstraintError("backups are encrypted to the owner's recovery code: run unibus recovery new")
         signer = owner if is_admin else _find_backup_user(status.bus)
 
-        # A server that was moved from separate services keeps their keys too.
+        # A server that replaced separate services also encrypts to the recipients of their backup service.
         installed = installation.services.get("server") or Service("server", "server")
         job = nightly.Job(
             directory=_create_directory(Path(status.directory), status.bus),
@@ -86,7 +86,10 @@ def _find_backup_user(bus: str) -> Profile:
 
 
 def _create_directory(parent: Path, bus: str) -> Path:
-    """Each bus has its own, so that a new server on the same mount never deletes the backups of a lost one."""
+    """Create and return the bus's backup directory in `parent`.
+
+    Each bus has its own directory, so that a new server on the same mount never deletes a lost server's backups.
+    """
     directory = parent / BUS_DIRECTORY.format(bus)
     try:
         parent.mkdir(0o700, parents=True, exist_ok=True)

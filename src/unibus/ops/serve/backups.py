@@ -1,6 +1,6 @@
-"""Decides when `unibus serve` takes a backup, and runs each one in a process of its own.
+"""Decides when `unibus serve` takes a backup, and runs each backup in a separate process.
 
-Only that process and a daemon thread touch the directory of the backups, so a mount that hangs cannot stop the server.
+Only the backup process and a daemon thread access the backup directory, so a hanging mount cannot stop the server.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from unibus.server.broker.process import launch
 
 NIGHTLY_HOUR = 3  # local time
 # In seconds.
-SETTLING_TIME = 3600  # after which a new server has most of its phones and tokens
+SETTLING_TIME = 3600  # by this age, a new server has most of its phones and tokens
 _POLL_INTERVAL = 60.0
 _SETUP_POLL_INTERVAL = 2.0
 _RETRY_DELAYS = (15, 60, 240, 900, 3600, 6 * 3600)  # a restored node rejects requests for a minute
@@ -37,7 +37,11 @@ _MAX_ERROR_LENGTH = 500
 
 
 def is_due(status: BackupStatus, now: float) -> bool:
-    """Return whether to take a backup: at once, again after the first hour, and then each night or as soon after it."""
+    """Return whether to take a backup now.
+
+    A backup is due at the server's first start, again after its first hour, and then each night. A server that was off
+    at night catches up as soon as it runs.
+    """
     moment = datetime.fromtimestamp(now)  # noqa: DTZ006 - local time
     last_night = moment.replace(hour=NIGHTLY_HOUR, minute=0, second=0, microsecond=0)
     if last_night > moment:
@@ -49,7 +53,7 @@ def is_due(status: BackupStatus, now: float) -> bool:
 
 
 async def take_backups(settings: Settings, log: Callable[[str], None]) -> None:
-    """Until cancelled, back up the server whenever that is due. A failure is logged, recorded and retried."""
+    """Back up the server whenever a backup is due, until cancelled. A failure is logged, recorded and retried."""
     owner = settings.owner
     failures = 0
     while True:
@@ -58,7 +62,7 @@ async def take_backups(settings: Settings, log: Callable[[str], None]) -> None:
             if status is None:
                 await asyncio.sleep(_SETUP_POLL_INTERVAL)
                 continue
-            owner = status.owner  # even if the user selects another profile
+            owner = status.owner  # keep this owner even if the user later selects another profile
             await _check_last_backup(status, settings.layout.root)
             if not is_due(status, time.time()):
                 failures = 0
@@ -77,7 +81,10 @@ async def take_backups(settings: Settings, log: Callable[[str], None]) -> None:
 
 
 def _prepare(settings: Settings, owner: str | None) -> BackupStatus | None:
-    """Return the saved status, which tells the job what to do, or None while the server has no owner."""
+    """Return the backup status, or None while the server has no owner.
+
+    The backup process reads its settings from the status file, so a missing or outdated file is written first.
+    """
     root = settings.layout.root
     directory = settings.backups
     profile = find_profile(owner)
@@ -118,12 +125,13 @@ async def _has_files(status: BackupStatus) -> bool:
         except OSError:
             result.set_result(False)
 
-    threading.Thread(target=check, daemon=True).start()  # the exit would wait for `asyncio.to_thread`
+    # With `asyncio.to_thread`, a hanging mount would block the exit.
+    threading.Thread(target=check, daemon=True).start()
     return await asyncio.wrap_future(result)
 
 
 async def _run_job(settings: Settings, log: Callable[[str], None]) -> str:
-    """Take one backup, and return why that failed, or ""."""
+    """Take one backup. Return the reason if the backup failed, and otherwise ""."""
     command, environment = describe_backup(settings)
     try:
         process = await asyncio.create_subprocess_exec(
@@ -143,7 +151,7 @@ async def _run_job(settings: Settings, log: Callable[[str], None]) -> str:
     except TimeoutError:
         return f"it did not finish within {_TIMEOUT_HOURS} hours: check the disk of the backups"
     finally:
-        with suppress(ProcessLookupError):  # the next backup deletes what this one leaves
+        with suppress(ProcessLookupError):  # the next backup deletes any files that the killed process leaves
             os.killpg(process.pid, signal.SIGKILL)
     for line in output.decode(errors="replace").splitlines():
         log(line)

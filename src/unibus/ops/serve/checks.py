@@ -1,4 +1,4 @@
-"""Finds, before anything starts, what would keep the server from working. Each check raises StartupError."""
+"""Checks that the server can work, before any component starts. A failed check raises StartupError."""
 
 import errno
 import os
@@ -31,14 +31,14 @@ def find_caddy() -> str:
 
 
 def find_profile(name: str | None) -> Profile | None:
-    """Return the profile with this name, or the current one, if it exists."""
+    """Return the profile `name`, or the current profile if `name` is None. Return None if there is no such profile."""
     with suppress(NotFoundError):
         return profiles.load_profile(name)
     return None
 
 
 def check_profiles(owner: Profile | None, layout: ServerLayout) -> None:
-    """Check that the owner's profile, the gateway's and the node's data can belong to one server."""
+    """Check that the owner's profile, the gateway's profile and the node's data can belong to one server."""
     gateway = find_profile(GATEWAY_NAME)
     if owner and owner.name == GATEWAY_NAME:
         raise StartupError("the gateway cannot be the server's owner: name your own profile with --profile")
@@ -65,14 +65,21 @@ def check_profiles(owner: Profile | None, layout: ServerLayout) -> None:
 
 
 def check_restore(layout: ServerLayout) -> None:
-    """Check that no restore is half done: the components would create the missing files, and it replaces none."""
+    """Check that no restore is unfinished.
+
+    The components would create the missing files, and the repeated restore would then not replace those files.
+    """
     installation = Installation(layout.root)
-    if installation.restore_marker.exists() and "server" not in installation.services:  # it installs that last
+    # A restore installs the server last.
+    if installation.restore_marker.exists() and "server" not in installation.services:
         raise StartupError("a restore is unfinished: repeat unibus service restore")
 
 
 def check_default_address(layout: ServerLayout) -> None:
-    """Check that serving only localhost cuts nobody off. An omitted option must not take a server off the network."""
+    """Check that a server without an address option was not reachable from the network before.
+
+    Such a server serves only localhost, and a forgotten option must not cut off its users.
+    """
     advice = f"set UNIBUS_DOMAIN or UNIBUS_PUBLIC_URL, which may be http://localhost:{layout.ports.proxy}"
     last_origin = read_text(layout.origin_path)
     if last_origin.startswith("https:"):
@@ -85,7 +92,7 @@ def check_default_address(layout: ServerLayout) -> None:
 
 
 def check_node_settings(environment: Mapping[str, str]) -> None:
-    """Check that Caddy and the other components can reach a node that has these variables."""
+    """Check that Caddy and the other components can reach a node that runs with the variables in `environment`."""
     for name in ("UNIBUS_TLS", "UNIBUS_TLS_CERT", "UNIBUS_TLS_KEY", "UNIBUS_TLS_CLIENT_CA"):
         if environment.get(name):
             raise StartupError(f"the proxy handles TLS for a whole server: unset {name}")
@@ -112,7 +119,7 @@ def check_writable(settings: Settings) -> None:
 
 @contextmanager
 def lock_data(settings: Settings) -> Iterator[None]:
-    """Keep other servers from using the data, and let `ServerLayout.find_proxy` find this one."""
+    """Lock the data against other servers, and record this server's local URL for `ServerLayout.find_proxy`."""
     layout = settings.layout
     lock = FileLock(layout.lock_path, mode=0o600)
     try:

@@ -1,4 +1,4 @@
-"""The command and the environment of each component, and Caddy's configuration."""
+"""Builds each component's command and environment, and Caddy's configuration."""
 
 import sys
 from collections.abc import Callable, Mapping
@@ -24,14 +24,14 @@ _NOT_INHERITED = {
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """A process of the server.
+    """One process of a whole server: the node, the gateway, the web interface or Caddy.
 
     Attributes:
-        probe_url: Any response from it, whatever its status, shows that the process is neither starting nor frozen.
-        condense: Turns a line of its standard error into one of the server's log, or into "".
-        has_watchdog: Whether it pings a watchdog (sd_notify(3)) while it works. Once it has started, that replaces the
-            probe, which strangers could starve and which does not notice a failed task.
-        start_timeout: Seconds until its first response, after which it is killed.
+        probe_url: A response from this URL, with any status, shows that the process is neither starting nor frozen.
+        condense: Turns a line of the process's standard error into a line for the server's log, or "" to drop it.
+        has_watchdog: Whether the process sends watchdog pings (sd_notify(3)). After its start, the pings replace the
+            probe, because strangers could starve the probe, and the probe does not notice a failed task.
+        start_timeout: Seconds to wait for the first response before killing the process.
     """
 
     name: str
@@ -44,7 +44,7 @@ class Component:
 
 
 def describe_node(settings: Settings) -> Component:
-    """Return the node. The operator's own UNIBUS_HTTP_BIND keeps an earlier address working."""
+    """Return the node component. The operator can set UNIBUS_HTTP_BIND to keep an earlier address working."""
     layout = settings.layout
     defaults = one_address.node_settings(settings.address.origin, layout.ports)
     environment = defaults | _inherit(settings) | {"UNIBUS_DATA_DIR": str(layout.data_dir)}
@@ -56,7 +56,7 @@ def describe_node(settings: Settings) -> Component:
 
 
 def describe_gateway(settings: Settings) -> Component:
-    """Return the gateway, which also takes the options in UNIBUS_GATEWAY_FLAGS, as its systemd unit does."""
+    """Return the gateway component. Like the gateway's systemd unit, it adds the options in UNIBUS_GATEWAY_FLAGS."""
     flags = settings.environment.get("UNIBUS_GATEWAY_FLAGS", "").split()
     arguments = one_address.gateway_arguments(settings.address.origin, settings.layout.ports)
     environment = _inherit(settings) | {"UNIBUS_PROFILE": GATEWAY_NAME}
@@ -65,13 +65,13 @@ def describe_gateway(settings: Settings) -> Component:
 
 
 def describe_interface(settings: Settings) -> Component:
-    """Return the interface, which also takes the options in UNIBUS_UI_FLAGS."""
+    """Return the web interface component, with the additional options in UNIBUS_UI_FLAGS."""
     ports = settings.layout.ports
     flags = settings.environment.get("UNIBUS_UI_FLAGS", "").split()
     environment = _inherit(settings)
     if settings.owner:
         environment["UNIBUS_PROFILE"] = settings.owner
-    if settings.ping_url:  # other users can read a command line
+    if settings.ping_url:  # not an option, because other users can read a command line
         environment["UNIBUS_PING_URL"] = settings.ping_url
     command = (*_UNIBUS, "ui", "--no-browser", *one_address.interface_arguments(settings.address.origin, ports), *flags)
     return Component("interface", command, environment, f"http://127.0.0.1:{ports.interface}/livez")
@@ -83,16 +83,19 @@ def describe_backup(settings: Settings) -> tuple[tuple[str, ...], Mapping[str, s
 
 
 def describe_caddy(settings: Settings, program: str) -> Component:
-    """Return Caddy, which keeps its certificates in the server's directory and reads `render_caddyfile` from there."""
+    """Return the Caddy component. Caddy's configuration and certificates are in the server's directory."""
     directory = str(settings.layout.serve_dir)
     environment = _inherit(settings) | {"XDG_CONFIG_HOME": directory, "XDG_DATA_HOME": directory}
     command = (program, "run", "--adapter", "caddyfile", "--config", str(settings.layout.caddyfile_path))
-    probe_url = f"{settings.address.local_url}/metrics"  # which Caddy refuses by itself
+    probe_url = f"{settings.address.local_url}/metrics"  # Caddy itself answers this path, with 404
     return Component("caddy", command, environment, probe_url, logs.condense_caddy, has_watchdog=False)
 
 
 def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
-    """Return Caddy's whole configuration. It is the same at each start, so that a full disk does not prevent one."""
+    """Return Caddy's whole configuration.
+
+    The same settings always give the same text, so a restart need not rewrite the file, and works on a full disk.
+    """
     address = settings.address
     ports = settings.layout.ports
     scheme = address.origin.partition(":")[0]
@@ -101,7 +104,7 @@ def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
     )
     hosts = [address.host]
     if has_ipv6 and address.host == "127.0.0.1" and scheme == "http":
-        hosts.append("::1")  # or another user could answer for localhost
+        hosts.append("::1")  # otherwise another local user could listen there, and answer for localhost
     # The admin endpoint would let any local user reconfigure the proxy.
     text = f"""# Generated by unibus serve, which overwrites changes.
         {{
@@ -119,7 +122,8 @@ def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
         }}
     """
     if address.domain:
-        # The plain site has no name, so that a sender who uses another name or an IP address gets an error too.
+        # The plain HTTP site has no host name, so that a sender who uses another name or an IP address also gets an
+        # error.
         text += f"""{address.domain} {{
                 {routes}
             }}
@@ -132,7 +136,7 @@ def render_caddyfile(settings: Settings, *, has_ipv6: bool) -> str:
 
 
 def _inherit(settings: Settings) -> dict[str, str]:
-    """Return the variables for a component. Compose passes those that are not set as empty ones."""
+    """Return the variables that a component inherits. Empty ones are dropped: Compose passes unset variables as ""."""
     inherited = {name: value for name, value in settings.environment.items() if value and name not in _NOT_INHERITED}
     # Uploads and downloads pass through temporary files, and /tmp is often in memory, as it is in the container.
     return {"TMPDIR": str(settings.layout.serve_dir)} | inherited

@@ -1,4 +1,4 @@
-"""The defaults of the container image. `python -m unibus.serve.start` is the image's command."""
+"""Chooses what the container image runs by default. The image's command is `python -m unibus.serve.start`."""
 
 import os
 import sys
@@ -30,7 +30,10 @@ def main() -> None:
 
 
 def choose_command(environment: Mapping[str, str], layout: ServerLayout) -> list[str]:
-    """Return the whole server's command if an address is set, unless the volume belongs to a node that runs alone."""
+    """Return the command of the whole server if an address is set, and otherwise the command of a node.
+
+    A volume that belongs to a node that runs alone always gets the node's command.
+    """
     has_address = environment.get("UNIBUS_DOMAIN") or environment.get("UNIBUS_PUBLIC_URL")
     if has_address and not _has_lone_node(layout):  # a node reads UNIBUS_PUBLIC_URL too
         return ["unibus", "serve"]
@@ -42,7 +45,7 @@ def _has_lone_node(layout: ServerLayout) -> bool:
 
 
 def find_backup_volume() -> Path | None:
-    """Return `/backups` if a volume is mounted there. Otherwise its files would vanish with the container."""
+    """Return `/backups` if a volume is mounted there, or else None: without a volume, the backups would not persist."""
     mounts = Path("/proc/self/mounts").read_text(errors="replace")  # unlike stat, this cannot hang on a network mount
     mount_points = {line.split(" ")[1] for line in mounts.splitlines()}
     return Path(_BACKUPS) if _BACKUPS in mount_points else None

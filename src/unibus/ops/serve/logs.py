@@ -11,7 +11,7 @@ _COUNTERS = re.compile(r"retry in \d+ s|suppressed=\d+")
 _REPEAT_INTERVAL = 60.0  # seconds
 _QUIET_LEVELS = {"debug", "info"}
 _NODE_METADATA = {"event", "level", "logger", "timestamp"}
-_CADDY_MEMBERS = ("identifier", "error")  # others can hold a whole request, with its token or cookie
+_CADDY_MEMBERS = ("identifier", "error")  # other members can hold a whole request, with its token or cookie
 _CADDY_NEWS = ("certificate obtained", "certificate renewed")
 _CADDY_NOISE = (
     "admin endpoint disabled",
@@ -19,13 +19,13 @@ _CADDY_NOISE = (
     "exiting",
     "stapling OCSP",
     "aborting with",
-    "reading from backend",  # each open page, whenever a component stops
+    "reading from backend",  # logged for each open page, whenever a component stops
     "server is listening only on",
 )
 
 
 class RepeatFilter:
-    """Lets a line through once a minute while nothing else is said, as when clients retry during an outage."""
+    """Limits consecutive repeats of a log line to one per minute, such as when clients retry during an outage."""
 
     def __init__(self) -> None:
         self._last: str | None = None
@@ -42,12 +42,12 @@ class RepeatFilter:
 
 
 def condense_text(line: str) -> str:
-    """Return a line of the gateway or the interface, which write only warnings."""
+    """Return a line from the gateway or the web interface without its program name. Both write only warnings."""
     return sanitize(_PROGRAM_PREFIX.sub("", line))
 
 
 def condense_node(line: str) -> str:
-    """Return one of the node's warnings or errors as text, and "" for its other events."""
+    """Format a warning or an error from the node's JSON log as text. Return "" for other events."""
     event = _parse_event(line)
     if event is None:
         return condense_text(line)
@@ -58,7 +58,7 @@ def condense_node(line: str) -> str:
 
 
 def condense_caddy(line: str) -> str:
-    """Return Caddy's news of certificates, and its warnings and errors, as text. Otherwise return ""."""
+    """Format a warning, an error or a new certificate from Caddy's JSON log as text. Return "" for other events."""
     event = _parse_event(line)
     if event is None:
         return sanitize(line)

@@ -1,7 +1,7 @@
-"""The container's health check: `/readyz` of the whole server if one runs, and otherwise of the node.
+"""The container's health check. It requests `/readyz` from the whole server if one runs, and otherwise from the node.
 
-A warning must not fail it, because a proxy such as Traefik drops the route to an unhealthy container.
-Run as `python -m unibus.serve.probe`. It imports little, because it runs every half minute.
+A warning must not fail the check, because a proxy such as Traefik drops the route to an unhealthy container.
+Run the check as `python -m unibus.serve.probe`. This module imports little, because it runs every half minute.
 """
 
 import os
@@ -34,7 +34,7 @@ def main() -> None:
 
 
 def _is_node_ready() -> bool:
-    """Ask the node that `unibus health` would ask first."""
+    """Return whether `/readyz` succeeds on the profile's first node, which `unibus health` would also ask first."""
     from unibus import _facade
     from unibus.errors import UnibusError
 

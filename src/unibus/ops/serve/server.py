@@ -25,7 +25,7 @@ from unibus.ops.serve.components import Component
 from unibus.ops.serve.settings import Settings
 from unibus.ops.serve.supervisor import Log, Supervisor, reap_orphans
 
-NAME = "serve"  # in the log
+NAME = "serve"  # the source of the server's own log lines
 # In seconds.
 _GATEWAY_POLL_INTERVAL = 0.5
 _DOMAIN_TIMEOUT = 10.0
@@ -35,13 +35,13 @@ async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaita
     """Run the server until cancelled. Do not cancel it twice.
 
     Args:
-        settings: They have passed `checks.check_profiles`.
-        log: Gets the components' warnings, and news of their restarts.
-        on_ready: Is called once each component has responded, or has failed for the first time.
+        settings: The server's settings, whose owner must have passed `checks.check_profiles`.
+        log: Called with the components' warnings, and with notes about their restarts.
+        on_ready: Called once each component has responded, or has failed for the first time.
 
     Raises:
-        StartupError: A check failed, or Caddy or the node did not start. Other components are retried, so that a
-            damaged file of one does not stop the others.
+        StartupError: A check failed, or Caddy or the node did not start. The other components are restarted instead, so
+            that one component's damaged file does not stop the whole server.
     """
     caddy = checks.find_caddy()
     if settings.has_node:
@@ -65,7 +65,7 @@ async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaita
 
 
 def describe_start(settings: Settings) -> list[str]:
-    """Return the first lines of the log. Call it before the address is saved."""
+    """Return the first lines of the log. Call this before saving the address, to detect a changed address."""
     address = settings.address
     layout = settings.layout
     place = f"data in {layout.data_dir}" if settings.has_node else "no node, because the bus is elsewhere"
@@ -96,7 +96,7 @@ def describe_start(settings: Settings) -> list[str]:
 async def _run_components(
     settings: Settings, caddy: Component, log: Log, on_ready: Callable[[], Awaitable[None]]
 ) -> None:
-    # The node's group ends last, because the others need it to finish their requests.
+    # The node's task group ends last, because the other components need the node to finish their requests.
     async with asyncio.TaskGroup() as node_tasks, asyncio.TaskGroup() as tasks:
         if os.getpid() == 1:
             tasks.create_task(reap_orphans())
@@ -135,7 +135,10 @@ async def _run_gateway(gateway: Supervisor, port: int) -> None:
 
 
 async def _wait_for_gateway(port: int) -> None:
-    """Answer senders until the gateway is set up. Caddy's 503 would tell them to retry, although nothing is down."""
+    """Answer senders with 404 until the gateway is set up.
+
+    Otherwise Caddy would respond with 503, which tells senders to retry although nothing is down.
+    """
 
     async def refuse(request: web.Request) -> web.Response:
         if has_gateway():
@@ -152,7 +155,10 @@ async def _wait_for_gateway(port: int) -> None:
 
 
 async def _check_domain(settings: Settings) -> str:
-    """Return why the name does not seem to lead to this server, or "". Behind NAT, only a request can tell."""
+    """Return why the domain does not seem to lead to this server, or "" if it does.
+
+    Behind NAT, comparing addresses proves nothing, so this sends a request to the domain.
+    """
     domain = settings.address.domain
     url = URL(f"http://{domain}:{settings.layout.ports.http}/")
     try:

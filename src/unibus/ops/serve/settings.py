@@ -1,4 +1,4 @@
-"""The address of a server, and the other choices of its operator."""
+"""A whole server's address and its other settings."""
 
 import re
 from collections.abc import Mapping
@@ -22,10 +22,10 @@ class Address:
     """Where people reach the server, and where Caddy listens.
 
     Attributes:
-        origin: Such as `https://home.example.org`.
-        domain: The name for which Caddy obtains a certificate, or "" if it serves only its plain port.
-        host: The IP address of the plain port. With a domain, that port is for health checks.
-        port: The plain port.
+        origin: The public address, such as `https://home.example.org`.
+        domain: The name for which Caddy obtains a certificate, or "" if Caddy serves only plain HTTP.
+        host: The IP address on which Caddy serves plain HTTP.
+        port: The port on which Caddy serves plain HTTP. With a domain, this port is for health checks.
     """
 
     origin: str
@@ -35,7 +35,7 @@ class Address:
 
     @property
     def local_url(self) -> str:
-        """The plain port's URL on this machine."""
+        """The URL at which programs on this machine reach Caddy over plain HTTP."""
         return f"http://{host_port(connect_host(self.host), self.port)}"
 
     @property
@@ -49,11 +49,11 @@ class Settings:
     """Everything that decides how the components run.
 
     Attributes:
-        owner: The name of the interface's profile, or None to let the first run choose it.
-        has_node: False if the owner's bus is elsewhere.
-        trusted_proxies: The networks whose X-Forwarded-For counts.
-        ping_url: What the interface pings while it works, or None.
-        environment: What the components inherit.
+        owner: The name of the web interface's profile, or None to let the first run choose the name.
+        has_node: Whether the server runs a node. False if the owner's bus runs elsewhere.
+        trusted_proxies: The networks whose X-Forwarded-For header is trusted.
+        ping_url: The URL that the web interface pings as long as it works, or None.
+        environment: The environment variables that the components inherit.
         backups: The directory for the nightly backups.
     """
 
@@ -68,7 +68,7 @@ class Settings:
 
 
 def choose_address(domain: str | None, url: str | None, listen: str | None, layout: ServerLayout) -> Address:
-    """Return the address for these options. Raises InvalidInputError if one is invalid, or they conflict."""
+    """Return the address for these options. Raises InvalidInputError if the options are invalid or conflict."""
     if domain and url:
         raise InvalidInputError("use either --domain (UNIBUS_DOMAIN) or --url (UNIBUS_PUBLIC_URL)")
     if domain and listen:
@@ -81,7 +81,7 @@ def choose_address(domain: str | None, url: str | None, listen: str | None, layo
             )
         authority = name if layout.ports.https == 443 else host_port(name, layout.ports.https)
         return Address(f"https://{authority}", name, "127.0.0.1", layout.ports.proxy)
-    # The engine decides where a container's port is published.
+    # In a container, listen on all addresses, because the container engine decides where the port is published.
     default_host = "0.0.0.0" if layout.in_container else "127.0.0.1"  # noqa: S104 - see above
     host, port = _parse_listen(listen) if listen else (default_host, layout.ports.proxy)
     origin = _parse_origin(url) if url else f"http://localhost:{port}"

@@ -18,7 +18,7 @@ from unibus.ops.serve.logs import RepeatFilter
 from unibus.server.broker.process import launch
 
 Log = Callable[[str, str], None]
-"""Is called with the name of a component and a line."""
+"""A function that logs a line. Its arguments are the component's name and the line."""
 _MAX_MISSES = 4  # failed checks in a row, after which a component counts as frozen
 # In seconds.
 _STOP_TIMEOUT = 30.0
@@ -26,7 +26,7 @@ _CHECK_INTERVAL = 10.0
 _PROBE_TIMEOUT = 5.0
 _START_POLL_INTERVAL = 0.1
 _MAX_RESTART_DELAY = 30.0
-_STABLE_UPTIME = 60.0  # after which the next restart is quick again
+_STABLE_UPTIME = 60.0  # a process that ran this long resets the restart delay
 _LOG_DRAIN_TIMEOUT = 1.0
 _REAP_INTERVAL = 5.0
 _MAX_LINE_BYTES = 1 << 20
@@ -39,7 +39,7 @@ class Watchdog(asyncio.DatagramProtocol):
         self._was_pinged = False
 
     def datagram_received(self, data: bytes, _address: object) -> None:
-        """Note a ping."""
+        """Record a watchdog ping."""
         if b"WATCHDOG=1" in data.splitlines():
             self._was_pinged = True
 
@@ -54,12 +54,13 @@ class Supervisor:
     """Runs one component. The kernel kills the component if this process dies.
 
     Args:
-        component: What to run.
-        log: Gets its warnings, and news of its restarts.
-        is_required: Whether the server gives up if its first process fails, which is then not restarted.
+        component: The component to run.
+        log: Called with the component's warnings, and with notes about its restarts.
+        is_required: Whether the server needs the component to start. If so, a failed first start is not retried.
 
     Attributes:
-        first_start: Its result is "" once the component responds, or else says how its first process ended.
+        first_start: Resolves to "" once the component responds, or else to a description of how its first process
+            ended.
     """
 
     def __init__(self, component: Component, log: Log, *, is_required: bool = False) -> None:
@@ -108,7 +109,7 @@ class Supervisor:
                 *self.component.command,
                 env=self._environment,
                 stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.DEVNULL,  # banners, with advice that does not apply to a whole server
+                stdout=asyncio.subprocess.DEVNULL,  # only banners, whose advice does not apply to a whole server
                 stderr=asyncio.subprocess.PIPE,
                 limit=_MAX_LINE_BYTES,
                 start_new_session=True,  # Ctrl-C must reach only the server, which stops its components in order
@@ -181,18 +182,18 @@ class Supervisor:
 
 
 async def reap_orphans() -> None:
-    """Until cancelled, collect the processes that a killed component has left behind. That is the duty of PID 1."""
+    """Reap the processes that a killed component has left behind, until cancelled. PID 1 has to do this."""
     while True:
         await asyncio.sleep(_REAP_INTERVAL)
         with suppress(ChildProcessError):
             zombie = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # noqa: ASYNC222 - does not block
             if zombie:
-                await asyncio.sleep(1)  # if it is our own child, asyncio must get its status
+                await asyncio.sleep(1)  # if the zombie is our own child, let asyncio collect its status first
                 os.waitpid(zombie.si_pid, os.WNOHANG)  # noqa: ASYNC222 - does not block
 
 
 def _signal_group(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
-    """Signal a component with its helpers, one of which could otherwise keep its standard error open."""
+    """Signal a component and its child processes. A surviving child could keep the component's standard error open."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, number)
 

@@ -31,7 +31,7 @@ _POLL_INTERVAL = 0.25  # seconds
 
 @dataclass(frozen=True, slots=True)
 class UnitState:
-    """What systemd knows of a unit: the properties that `show` names, in the same order."""
+    """A unit's state according to systemd. The fields are in the order of the properties that `show` requests."""
 
     state: str
     status: str = ""
@@ -43,7 +43,7 @@ class UnitState:
     started_at: str = "0"
 
     def is_failing(self) -> bool:
-        """Return whether it has failed, or has only just been restarted after a crash."""
+        """Return whether the unit has failed, or has only just been restarted after a crash."""
         if self.state != "active":
             return self.state != "inactive"
         uptime = time.monotonic() - int(self.started_at) / 1e6
@@ -52,11 +52,11 @@ class UnitState:
 
     @property
     def problems(self) -> list[str]:
-        """The reasons from /healthz, which follow a running node's addresses in its status line."""
+        """The reasons from /healthz. A running node lists them in its status line, after its addresses."""
         return self.status.split("; ")[1:]
 
     def is_ready(self, *, degraded: bool) -> bool:
-        """Return whether a node is healthy, or with `degraded`, at least serves clients."""
+        """Return whether a node is healthy. If `degraded` is set, it is enough that the node serves clients."""
         blocking = [text for text in self.problems if not degraded or text.startswith(("starting", "the broker is"))]
         return self.state == "active" and self.status.startswith("http") and not blocking
 
@@ -150,7 +150,7 @@ def is_listening(port: int) -> bool:
 
 
 def probe_domain(domain: str) -> str:
-    """Return why a stranger cannot reach a service through Caddy, or an empty string."""
+    """Return why the service at `domain` cannot be reached through Caddy, or "" if it can."""
     from unibus._util import outbound  # aiohttp is slow to import
 
     async def fetch_status() -> int:
@@ -165,7 +165,7 @@ def probe_domain(domain: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class PartProblem:
-    """A part of a whole server, such as "gateway", and its state, such as "down"."""
+    """A component of a whole server, such as "gateway", and the component's state, such as "down"."""
 
     part: str
     state: str
@@ -179,7 +179,7 @@ NOT_LISTENING = PartProblem("server", "not listening")
 
 
 def probe_server() -> list[PartProblem]:
-    """Return what is wrong with this user's `unibus serve`."""
+    """Return the problems that this user's `unibus serve` reports in `/healthz`, or `NOT_LISTENING`."""
     url = ServerLayout.load().find_proxy()
     if url is None:
         return [NOT_LISTENING]
@@ -189,12 +189,12 @@ def probe_server() -> list[PartProblem]:
             report = json.load(connection.getresponse())
     except (OSError, http.client.HTTPException, ValueError):
         return [NOT_LISTENING]
-    parts = report.get("parts", {"interface": "down"})  # the interface writes the report
+    parts = report.get("parts", {"interface": "down"})  # only a running web interface lists the components
     return [PartProblem(name, state) for name, state in parts.items() if state != "ok"]
 
 
 def write_text(path: Path, text: str) -> bool:
-    """Atomically give a file this text, or remove it if there is none. Return whether that changed anything."""
+    """Atomically write `text` to a file, or delete the file if `text` is empty. Return whether anything changed."""
     if read_text(path) == text and not path.is_symlink():
         return False
     path.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -215,7 +215,7 @@ def plan_packages(program: str) -> list[str]:
 
 
 def plan_linger() -> list[str]:
-    """Return root's command that keeps this user's services running without a login, unless it has been run."""
+    """Return root's command that keeps this user's services running without a login, unless that is enabled."""
     linger = run("loginctl", "show-user", str(os.getuid()), "--property=Linger", "--value").stdout.strip()
     return [] if linger == "yes" else [f"loginctl enable-linger {getpass.getuser()}"]
 
@@ -253,7 +253,7 @@ def plan_proxy(service: Service, staging: Path) -> list[str]:
 
 
 def _plan_restart(staging: Path) -> list[str]:
-    """Return root's commands that make systemd restart Caddy after a crash, unless its unit has a policy already."""
+    """Return root's commands that make systemd restart Caddy after a crash, unless Caddy has a restart policy."""
     policy = run("systemctl", "show", "caddy", "--property=Restart", "--value").stdout.strip()
     if policy not in {"", "no"} or caddy.RESTART_FILE.exists():
         return []
@@ -263,14 +263,20 @@ def _plan_restart(staging: Path) -> list[str]:
 
 
 def _list_replaced_sites(service: Service, staging: Path) -> list[Path]:
-    """Return the files with names that a server takes over. One without a staged copy belongs to another user."""
+    """Return this user's Caddy site files that installing a whole server replaces.
+
+    A site file without a copy in `staging` belongs to another user.
+    """
     names = SERVER_PARTS if service.kind == "server" else ()
     paths = [caddy.site_path(Service(name, name)) for name in names]
     return [path for path in paths if path.exists() and (staging / path.name).exists()]
 
 
 def run_as_root(steps: list[str], confirm: Callable[[list[str]], bool], report: Callable[[str], None]) -> list[str]:
-    """Run shell commands with sudo, after `confirm` if that needs a password. Return them if they were not run."""
+    """Run shell commands with sudo, and return the commands that were not run.
+
+    If sudo needs a password, `confirm` must agree first. Without sudo or that agreement, no command is run.
+    """
     if not (steps and shutil.which("sudo")) or (run("sudo", "-n", "true").returncode and not confirm(steps)):
         return steps
     for step in steps:

@@ -1,4 +1,4 @@
-"""What is installed on a host: the list of services, their settings and the node's data. It never calls systemd."""
+"""Reads and saves a host's list of services, and locates their settings and the node's data. Never calls systemd."""
 
 from dataclasses import asdict, fields
 from pathlib import Path
@@ -18,14 +18,14 @@ class Installation:
     Attributes:
         root: The directory with the list of services and the node's data.
         config_dir: The directory with the services' settings and the user's profiles.
-        services: By name.
+        services: The installed services, by name.
     """
 
     def __init__(self, root: Path, data_dir: Path | None = None) -> None:
         self.root = root
         self._data_dir = data_dir or root / "local_files"
         self.config_dir = platformdirs.user_config_path("unibus")
-        self._saved: dict[str, Any] = {}  # with the members and kinds that only a newer release knows
+        self._saved: dict[str, Any] = {}  # also keeps the members and kinds of service that only a newer release knows
         self.services = _FORMAT.load(self.list_path, self._parse) or {}
 
     @property
@@ -35,12 +35,12 @@ class Installation:
 
     @property
     def data_dir(self) -> Path:
-        """The node's data directory. `local_files` is a link if that is in a checkout."""
+        """The node's data directory. If the data is in a checkout, `local_files` in `root` is a link to it."""
         return self._data_dir.resolve()
 
     @property
     def restore_marker(self) -> Path:
-        """A file with the time of the state that is being restored, until all services run."""
+        """A file that exists during a restore, until all services run. It holds the state archive's timestamp."""
         return self.root / "restoring"
 
     def settings_path(self, service: Service) -> Path:

@@ -1,7 +1,7 @@
 """Installs, upgrades and removes services, which all run the current release.
 
-`services.json` lists them, and says which are due for a restart before anything that they depend on changes. So after
-an interruption at any point, repeating the command finishes it.
+`services.json` lists the services. A service is marked there as due for a restart before anything that it depends on
+changes, so repeating an interrupted command always finishes the command.
 """
 
 import re
@@ -25,15 +25,15 @@ from unibus.ops.systemd.units import KINDS, NODE_UNIT, SERVER_PARTS, Service
 
 _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
-_SERVER_READY_TIMEOUT = 180  # its other parts then have to reconnect
+_SERVER_READY_TIMEOUT = 180  # seconds; after the node, the other components have to reconnect
 _SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
 _OLDEST_TARGET = (0, 4)  # the previous minor release
 
 
 class ServiceManager(Installation):
-    """Runs the services under systemd. Create it inside `release.lock(root)` to change them.
+    """Runs the services under systemd. To change services, create the manager while holding `release.lock(root)`.
 
-    `report` is told of each change.
+    `report` is called with a description of each change.
     """
 
     def __init__(self, root: Path, report: Callable[[str], None]) -> None:
@@ -41,12 +41,12 @@ class ServiceManager(Installation):
         self.report = report
         self._unit_dir = self.config_dir.parent / "systemd/user"
         if "node" not in self.services and (current := release.find(root)) and host.show(NODE_UNIT).file_state:
-            # It was installed by hand, and would otherwise keep running a release that an upgrade removes.
+            # The node was installed by hand. Manage it too, or it would keep running a release that an upgrade removes.
             self.services["node"] = Service("node", "node", release=current.name, digest="unknown")
 
     @property
     def _central(self) -> Service | None:
-        """The node, or the server that includes it."""
+        """The service that may run the node: `node` or `server`."""
         return self.services.get("node") or self._server
 
     @property
@@ -54,14 +54,14 @@ class ServiceManager(Installation):
         return next((service for service in self.services.values() if service.kind == "server"), None)
 
     def find_problems(self, service: Service) -> list[str]:
-        """Return why a node or a server is unhealthy, although it runs."""
+        """Return why a running node or server is unhealthy."""
         unit = host.show(service.unit)
         if service.kind == "server" and unit.state == "active":
             return [str(problem) for problem in host.probe_server()]
         return unit.problems
 
     def check_conflict(self, name: str, kind: str) -> None:
-        """Raise ConstraintError if the server does this service's work, or another kind of service has its name."""
+        """Raise ConstraintError if the server includes this service, or another kind of service has its name."""
         if self._server and kind in SERVER_PARTS:
             raise ConstraintError(
                 f"the {kind} already runs inside unibus-server.service: "
@@ -73,7 +73,7 @@ class ServiceManager(Installation):
             )
 
     def find_release(self, unit: host.UnitState) -> str:
-        """Return the name of the release that a unit's process runs, or else of the one that it would start with."""
+        """Return the name of the release that a unit's process runs, or of the current release if no process runs."""
         mapped_files = host.run("cat", f"/proc/{unit.pid}/maps").stdout
         loaded = re.search("/releases/([^/]+)/lib/python", mapped_files)
         return loaded[1] if loaded else (self.root / release.CURRENT).resolve().name
@@ -92,7 +92,7 @@ class ServiceManager(Installation):
         link = self.root / "local_files"
         text = read_text(path)
         self._check_settings(node)
-        # The staged site outlives an uninstallation, like the settings that go with it.
+        # Recover the domain of an uninstalled node. Its staged site file and its settings are both kept.
         public = settings.read_setting(text, "UNIBUS_PUBLIC_URL").removeprefix("https://")
         if not node.domain and public and f"\n{public} {{" in read_text(self.root / caddy.site_path(node).name):
             node.domain = public
@@ -105,13 +105,17 @@ class ServiceManager(Installation):
         units.check_path(self.data_dir).mkdir(0o700, exist_ok=True)
 
     def set_variable(self, service: Service, name: str, value: str) -> None:
-        """Set an environment variable in the service's settings file. It applies from the next `install`."""
+        """Set an environment variable in the service's settings file. The next `install` applies the change."""
         path = self.settings_path(service)
         if host.write_text(path.resolve(), settings.write_setting(read_text(path), name, value)):
             self.report(f"updated {path}")
 
     def install(self, service: Service, *, upgrade: bool = False) -> None:
-        """Add or change a service and start it. It gets the release of the others, unless `upgrade` is set."""
+        """Add or change a service, and start it.
+
+        The service runs the same release as the installed services. With `upgrade`, or if there is no working release,
+        all services move to a release of the running version.
+        """
         is_shared = self.services and not upgrade and release.runs(self.root / release.CURRENT)
         new = None if is_shared else self._build(None)
         if old := self.services.get(service.name):
@@ -131,7 +135,7 @@ class ServiceManager(Installation):
             raise StartupError(f"the node is unhealthy: {host.show(NODE_UNIT).status}")
 
     def install_server(self, server: Service) -> None:
-        """Install `server` in place of the separate services, which come back if it does not become healthy."""
+        """Install `server` in place of the separate services. Reinstall them if the server does not become healthy."""
         current = release.find(self.root)
         if self.services and current and read_release_version(current) < (0, 3):
             raise ConstraintError(f"the services still run {current.name}: first run unibus service upgrade")
@@ -143,7 +147,8 @@ class ServiceManager(Installation):
         if node := self.services.get("node"):
             path = self.settings_path(node)
             host.write_text(path.resolve(), whole_server.keep_public_binds(read_text(path)))
-        self.services[server.name] = server  # first, so that an interruption loses nothing that it takes over
+        # Save the server first, so that an interruption loses none of the settings that it takes over.
+        self.services[server.name] = server
         self._save()
         self.uninstall(part.name for part in parts)
         try:
@@ -156,7 +161,7 @@ class ServiceManager(Installation):
             raise StartupError(f"went back to the separate services, because {error.message}") from error
 
     def upgrade(self, wheel: Path | None) -> None:
-        """Move all services to `wheel` or the running version, and go back if one that worked fails on it."""
+        """Move all services to `wheel`, or to the running version. Go back if a service that worked now fails."""
         if node := self.services.get("node"):
             self._check_settings(node)
         new = self._build(wheel)
@@ -164,7 +169,7 @@ class ServiceManager(Installation):
         self._activate(new)
 
     def rollback(self) -> None:
-        """Move all services to the previous release, and return if the node does not become ready on it."""
+        """Move all services to the previous release. Undo the rollback if the node does not become ready there."""
         newer = release.find(self.root)
         older = release.find_previous(self.root)
         node = self._central
@@ -176,7 +181,7 @@ class ServiceManager(Installation):
         try:
             if older or all(service.digest for service in self.services.values()):
                 release.switch_back(self.root, self.data_dir, self._stop_node, start)
-            else:  # a rollback that was interrupted after its switch has only restarts left
+            else:  # an interrupted rollback has already switched the release, so only the restarts remain
                 start()
         except StartupError as error:
             if not newer or newer == release.find(self.root) or before.state != "active":
@@ -188,15 +193,19 @@ class ServiceManager(Installation):
         self._restart(self.services.values())
 
     def uninstall(self, names: Iterable[str]) -> list[str]:
-        """Remove services, and with the last one all releases, but no data. Return root's commands for their sites."""
-        # A worker needs the node to finish its jobs.
+        """Remove services but not their data, and return root's commands that remove the services' Caddy sites.
+
+        Removing the last service also deletes all releases.
+        """
+        # Stop the node last, because a worker needs the node to finish its jobs.
         for service in sorted((self.services[name] for name in names), key=lambda service: service.is_central):
             for unit in dict.fromkeys([service.enabled_unit, service.unit]):
                 if host.show(unit).state != "inactive":
                     host.systemctl("stop", unit)
                 host.try_systemctl("disable", unit)
                 host.try_systemctl("reset-failed", unit)
-                for directory in (self._unit_dir, self.root.parent / "systemd/user"):  # the second has manual links
+                # The second directory holds units that were linked by hand.
+                for directory in (self._unit_dir, self.root.parent / "systemd/user"):
                     (directory / unit).unlink(missing_ok=True)
             if service.kind == "node":
                 host.write_text(self._unit_dir / _SANDBOX, "")
@@ -215,7 +224,10 @@ class ServiceManager(Installation):
         return self._plan_site_removal()
 
     def _plan_site_removal(self) -> list[str]:
-        """Return root's commands that remove the sites of uninstalled services, and with the last one our settings."""
+        """Return root's commands that remove the Caddy sites of uninstalled services.
+
+        If no site of unibus remains, the commands also remove the limits and the restart policy that unibus added.
+        """
         sites = {kind: path for kind in KINDS if (path := caddy.site_path(Service(kind, kind))).exists()}
         # A site without a staged copy belongs to another user.
         unused = [
@@ -242,15 +254,17 @@ class ServiceManager(Installation):
 
     def _activate(self, new: Path) -> None:
         node = self._central
-        # A problem that the node has already, such as a nearly full disk, does not stop an upgrade.
+        # A problem that the node already has, such as a nearly full disk, does not stop an upgrade.
         degraded = bool(node and node.release not in {"", new.name} and self.find_problems(node))
         if new != release.find(self.root):
             expected = [service for service in self.services.values() if not service.was_failing]
             if all(service.digest and not host.show(service.enabled_unit).is_failing() for service in expected):
-                release.confirm(self.root)  # an upgrade may have been interrupted while it was only watching
+                # An earlier upgrade may have been interrupted while it watched the restarted services.
+                release.confirm(self.root)
             self._schedule_restarts()
             if node:
-                self._write_units(node, new)  # after a crash, the sandbox must show the Python of either release
+                # A crash may leave either release current, so the sandbox must allow both Pythons.
+                self._write_units(node, new)
             release.switch(self.root, new, self.data_dir)
         good = release.find_previous(self.root) if release.is_on_trial(self.root) else None
         try:
@@ -265,7 +279,7 @@ class ServiceManager(Installation):
             try:
                 release.switch_back(self.root, self.data_dir, self._stop_node, start)
             except (ConstraintError, StartupError) as cause:
-                release.confirm(self.root)  # if it has to stay, the next upgrade must be able to go back to it
+                release.confirm(self.root)  # the new release stays, so the next upgrade must be able to go back to it
                 raise StartupError(f"on {new.name}, {error.message}; going back failed too: {cause.message}") from cause
             raise StartupError(f"went back to {good.name}, because on {new.name} {error.message}") from error
         release.confirm(self.root)
@@ -289,7 +303,7 @@ class ServiceManager(Installation):
                             raise StartupError(self._explain(service, first.invocation, f"reports that {problem}"))
 
     def _explain(self, service: Service, invocation: str, problem: str) -> str:
-        """Report the end of a failed run's log, which has its exception, and return the text for an error."""
+        """Report the last log lines of a failed run, which show the exception, and return an error message."""
         for line in host.read_log(invocation):
             self.report(f"{service.name}: {sanitize(line)}")
         return f"{service.unit} {problem} ({service.log_hint})"
@@ -304,12 +318,12 @@ class ServiceManager(Installation):
         for service in self.services.values():
             if not release.is_on_trial(self.root):
                 service.was_failing = host.show(service.enabled_unit).is_failing()
-            if host.show(service.enabled_unit).state != "inactive":  # what the user has stopped stays stopped
+            if host.show(service.enabled_unit).state != "inactive":  # a service that the user has stopped stays stopped
                 service.digest = ""
         self._save()
 
     def _write_units(self, service: Service, source: Path) -> list[str]:
-        """Install the service's unit files, based on those of the release `source`, and return their texts."""
+        """Install the service's unit files from the templates of the release `source`, and return the files' texts."""
         (templates,) = source.glob("lib/python*/site-packages/unibus/_source/deploy")
         files = units.render_units(service, (templates / NODE_UNIT).read_text())
         if service.kind == "node":
@@ -324,7 +338,10 @@ class ServiceManager(Installation):
         return list(files.values())
 
     def _restart(self, services: Iterable[Service], *, degraded: bool = False) -> None:
-        """Restart those that are outdated or have failed, the node first. One failure does not hold up the others."""
+        """Restart each service that is outdated or has failed, starting with the node.
+
+        If a service fails to start, the other services are still restarted before StartupError is raised.
+        """
         current = (self.root / release.CURRENT).resolve()
         errors = []
         for service in sorted(services, key=lambda service: not service.is_central):
@@ -352,9 +369,9 @@ class ServiceManager(Installation):
             raise StartupError("; ".join(errors))
 
     def _start(self, service: Service, *, degraded: bool) -> str:
-        """Restart a service, wait until it works, and return what is wrong."""
+        """Restart a service and wait until it works. Return an error message if it does not, and otherwise ""."""
         unit = service.enabled_unit
-        host.try_systemctl("reset-failed", unit)  # or earlier crashes would still count
+        host.try_systemctl("reset-failed", unit)  # otherwise earlier crashes would still count
         failed = not host.try_systemctl("restart", unit)
         invocation = host.show(unit).invocation
         port = KINDS[service.kind].port if service.domain else 0
@@ -389,7 +406,7 @@ class ServiceManager(Installation):
 
 
 def _check_supported(target: Path) -> None:
-    """Refuse a release that is too old to go back to. A failed upgrade still returns to the release that it left."""
+    """Refuse a release that is too old to go back to. A failed upgrade skips this check when it returns."""
     if read_release_version(target) < _OLDEST_TARGET:
         major, minor = _OLDEST_TARGET
         raise ConstraintError(
@@ -399,17 +416,20 @@ def _check_supported(target: Path) -> None:
 
 
 def _find_blocking(*, degraded: bool) -> list[str]:
-    """Return why the server is not ready. If it was `degraded`, only the node and the interface must respond."""
+    """Return why the server is not ready. If `degraded` is set, only the node and the web interface must respond."""
     fatal = {host.NOT_LISTENING, host.PartProblem("node", "down"), host.PartProblem("interface", "down")}
     return [str(problem) for problem in host.probe_server() if not degraded or problem in fatal]
 
 
 def _has_node_started() -> bool:
-    """Return whether the server's node listens. Its port may have been changed, but the interface starts after it."""
+    """Return whether the server's node has started.
+
+    The node's port may have been changed, so the web interface's port counts too: the interface starts after the node.
+    """
     return host.is_listening(KINDS["node"].port) or host.is_listening(KINDS["ui"].port)
 
 
 def _is_running(unit: str, invocation: str) -> bool:
-    """Return whether this run of a unit goes on. A restart begins another."""
+    """Return whether the unit is still active with the systemd invocation ID `invocation`. A restart changes the ID."""
     now = host.show(unit)
     return now.state == "active" and now.invocation == invocation

@@ -1,6 +1,7 @@
-"""Puts the node, the gateway and the interface behind one address: Caddy's site, and the settings of each part.
+"""Puts the node, the gateway and the web interface behind one address, with a Caddy site and settings for each.
 
-All three then share a browser origin, in which only the interface may see the cookie or run code. See decision 0093.
+The three components then share a browser origin, in which only the web interface may see the cookie or run code. See
+decision 0093.
 """
 
 import re
@@ -51,15 +52,15 @@ def interface_arguments(origin: str, ports: ServerPorts) -> tuple[str, ...]:
 
 
 def render_routes(scheme: str, ports: ServerPorts, *, has_node: bool, trusted_proxies: Sequence[str] = ()) -> str:
-    """Return the body of the site.
+    """Return the body of the Caddy site, which routes each request to the node, the gateway or the web interface.
 
     Args:
-        scheme: What clients use, which differs from Caddy's own behind another proxy.
-        ports: Where the parts listen.
-        has_node: False if the bus is elsewhere.
-        trusted_proxies: The addresses or networks whose X-Forwarded-For counts.
+        scheme: The URL scheme that clients use. Behind another proxy, it differs from the scheme that Caddy serves.
+        ports: The ports on which the components listen.
+        has_node: Whether the server runs a node. False if the bus runs elsewhere.
+        trusted_proxies: The addresses or networks whose X-Forwarded-For header is trusted.
     """
-    # Each part gets exactly one address, so none of them needs to know the proxies in front of Caddy.
+    # X-Forwarded-For gets exactly one address, so that no component needs to know the proxies in front of Caddy.
     forward = f"""header_up X-Forwarded-For {{vars.client}}
         header_up X-Forwarded-Proto {scheme}"""
     removals = "\n".join(f"header_down -{name}" for name in _ORIGIN_WIDE_HEADERS)
@@ -74,8 +75,8 @@ def render_routes(scheme: str, ports: ServerPorts, *, has_node: bool, trusted_pr
             {confine}
         }}
     }}"""
-    # Keep path_regexp: the path matcher of Caddy 2.6 ignores trailing dots. An error that no route handles is logged
-    # with its request, and so with the sender's token.
+    # Keep path_regexp: the path matcher of Caddy 2.6 ignores trailing dots. Without `handle_errors`, Caddy would log an
+    # error with its request, which contains the sender's token.
     return rf"""@connect method CONNECT
         @health {{
             method GET HEAD
@@ -125,7 +126,10 @@ def render_routes(scheme: str, ports: ServerPorts, *, has_node: bool, trusted_pr
 
 
 def _render_trust(proxies: Sequence[str]) -> str:
-    """Take the client's address from the end of X-Forwarded-For. The client itself may have written the rest."""
+    """Return the directives that take a client's address from the X-Forwarded-For header of a trusted proxy.
+
+    Only the header's last address counts, because the client itself may have written the earlier ones.
+    """
     if not proxies:
         return ""
     return rf"""@forwarded {{

@@ -1,6 +1,7 @@
 """Edits the node's `membershipd.env`, and finds the settings in it that would have no effect.
 
-systemd skips lines that it cannot parse and keeps the last of two assignments, so the daemon never sees those.
+systemd silently skips lines that it cannot parse, and keeps only the last of two assignments to a variable. The daemon
+never sees the dropped lines, so it cannot report them.
 """
 
 import re
@@ -20,7 +21,10 @@ _NETWORK_VARIABLES = {"HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "SSL_CERT_FILE", 
 
 
 def find_problems(text: str, path: Path, environment: Mapping[str, str]) -> Iterator[str]:
-    """Yield one message for each ineffective line of the file, or daemon setting in the installer's `environment`."""
+    """Yield a message for each setting that would have no effect on the service.
+
+    This covers the lines of the settings file `text`, and the daemon's variables that are set only in `environment`.
+    """
     values: dict[str, str] = {}
     for line in map(str.strip, text.replace("\\\n", "").splitlines()):
         if not line or line[0] in "#;":
@@ -50,19 +54,19 @@ def _check_name(variable: str) -> str | None:
 
 
 def find_missing_network_variables(text: str, environment: Mapping[str, str]) -> list[str]:
-    """Return the variables for proxies and authorities that `environment` sets, and `text` does not mention."""
+    """Return the proxy and CA variables that are set in `environment`, but not in the settings file `text`."""
     in_shell = {name.upper() for name, value in environment.items() if value} & _NETWORK_VARIABLES
     return sorted(name for name in in_shell if not re.search(rf"(?mi)^\s*{name}\s*=", text))
 
 
 def read_setting(text: str, name: str) -> str:
-    """Return the value of a variable, or an empty string."""
+    """Return the value of the variable `name` in the settings file `text`, or "" if it is not set."""
     match = re.search(rf"(?m)^\s*{name}\s*=(.*)", text)
     return match[1].strip().strip("\"'") if match else ""
 
 
 def write_setting(text: str, name: str, value: str) -> str:
-    """Return the settings with this value for a variable. It must need no quotes."""
+    """Return the settings file `text` with the variable `name` set to `value`. The value must not need quotes."""
     if read_setting(text, name) == value:
         return text
     others = re.sub(rf"(?m)^[ \t]*{name}\s*=.*\n?", "", text).rstrip("\n")
@@ -70,7 +74,10 @@ def write_setting(text: str, name: str, value: str) -> str:
 
 
 def configure(text: str, path: Path, domain: str, *, tls: bool) -> str:
-    """Return the settings for a node behind Caddy, or with its own CA. Raises InvalidInputError for a conflict."""
+    """Return the settings file `text`, adjusted for a node behind Caddy (`domain`) or with its own CA (`tls`).
+
+    Raises InvalidInputError if an existing setting conflicts with that choice.
+    """
     active = re.sub(r"(?m)^\s*[#;].*", "", text)
     conflicts = {}
     values = {}

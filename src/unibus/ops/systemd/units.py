@@ -10,25 +10,31 @@ from unibus._machine import server_layout
 from unibus.errors import InvalidInputError
 
 ROOT = server_layout.ROOT
-"""Where releases are, in the home directory."""
+"""The directory with the releases, relative to the home directory."""
 NODE_UNIT = "unibus-membershipd.service"
 SERVER_UNIT = "unibus-server.service"
 SERVER_PARTS = ("node", "gateway", "ui", "backup")
-"""The services whose work `server` does."""
+"""The kinds of service that the service `server` replaces."""
 DEFAULT_KEEP = 30  # nightly backups
 NODE_TARGET = "unibus-node.target"
-"""Starts the other services after the node, and stops them before it. If they were ordered directly, systemd would not
-restart a crashed node while a worker is stopping, and the worker would wait for the node to store its result."""
+"""A target that makes the other services start after the node, and stop before the node.
+
+If the services were ordered directly after the node, systemd would not restart a crashed node while a worker is
+stopping, and the worker would wait for the node to store its result.
+"""
 TARGET_TEXT = f"[Unit]\nDescription=The node has started\nAfter={NODE_UNIT} {SERVER_UNIT}\n"
 RELEASE_PROGRAMS = ("unibus", "python", "python3")
-"""A command that starts with one of these runs it from the current release."""
+"""The programs that a bot's command runs from the current release, if the command starts with their name."""
 BACKUP_STAMP = ".last-success"
-"""A file in the directory of the backups. Unlike systemd's result, it outlives a reboot."""
+"""A file in the backup directory that each successful backup touches. Unlike systemd's result, it survives a reboot."""
 WATCHDOG = ("NotifyAccess=main", "Environment=WATCHDOG_USEC=60000000")
-"""The program starts the watchdog itself. `WatchdogSec=` would kill 0.2, to which a failed upgrade can return."""
+"""Unit settings that let the program itself enable systemd's watchdog.
+
+`WatchdogSec=` would kill a program of 0.2, and a failed upgrade can return to that release.
+"""
 _BIN = f"%h/{ROOT}/current/bin"
 _NIGHTLY = 'if unibus service nightly -h >/dev/null 2>&1; then exec unibus service nightly; else eval "$$0"; fi'
-"""A failed upgrade can return to 0.1, which lacks this command. The unit then runs the `backup_script`."""
+"""The backup unit's script. A failed upgrade can return to 0.1, which lacks `nightly` and runs `backup_script`."""
 _RECORD_RESULT = 'if [ "$$SERVICE_RESULT" = success ]; then rm -f "$$0"; else touch "$$0"; fi'
 _TIMER = "[Timer]\nOnCalendar=03:00\nRandomizedDelaySec=30min\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
 
@@ -44,19 +50,19 @@ class Kind:
 
 _PORTS = server_layout.ServerPorts()
 KINDS = {
-    "node": Kind(port=_PORTS.node),  # its unit is a file of the release
+    "node": Kind(port=_PORTS.node),  # the node's unit file comes with the release
     "gateway": Kind(
         f"{_BIN}/unibus gateway $UNIBUS_GATEWAY_FLAGS",
         ("Type=exec", "Restart=always", "ExecReload=/bin/kill -HUP $MAINPID", *WATCHDOG),
         _PORTS.gateway,
     ),
-    # It prints a secret link, and other users may be able to read the journal.
+    # Standard output is dropped: the interface prints a secret link, and other users may be able to read the journal.
     "ui": Kind(
         f"{_BIN}/unibus ui --no-browser",
         ("Type=exec", "Restart=on-failure", "StandardOutput=null", "StandardError=journal", *WATCHDOG),
         _PORTS.interface,
     ),
-    # It stops its parts in order, and restarts one that the OOM killer has taken.
+    # The server itself stops its components in order, and restarts a component that the OOM killer has killed.
     "server": Kind(
         f"{_BIN}/unibus serve",
         (
@@ -70,9 +76,9 @@ KINDS = {
         ),
         _PORTS.proxy,
     ),
-    # A worker stops its own jobs, and asks for the time.
+    # A worker stops its own jobs, and asks systemd for the time that this needs.
     "bot": Kind("", ("Type=exec", "Restart=always", "KillMode=mixed", "NotifyAccess=all")),
-    # The timer starts no backup while an earlier one hangs.
+    # A backup needs a timeout, because the timer starts no backup while an earlier backup hangs.
     "backup": Kind(
         f"/bin/sh -ec '{_NIGHTLY}'",
         (
@@ -91,20 +97,22 @@ class Service:
     """An installed service.
 
     Attributes:
-        name: A bot's name, and otherwise the kind.
+        name: The bot's name for a bot, and otherwise the same as `kind`.
         kind: A key of `KINDS`.
-        profile: The profile that it connects with.
-        arguments: What follows the kind's command.
-        directory: Its working directory, if that is not the home directory.
-        domain: The name under which Caddy serves it.
-        node_domain: The name of the separate node that a server has replaced, which Caddy still serves.
-        gateway_domain: The same for the gateway.
+        profile: The profile that the service connects with.
+        arguments: The arguments that follow the kind's command.
+        directory: The working directory, or "" for the home directory.
+        domain: The domain under which Caddy serves the service.
+        node_domain: The domain of the separate node that a server has replaced. Caddy still serves this domain.
+        gateway_domain: The domain of the separate gateway that a server has replaced. Caddy still serves this domain.
         sandbox: Whether the node's sandbox is on.
-        keep: How many backups it keeps.
-        recipients: The age or SSH public keys that backups are encrypted to, or absolute paths of files that list some.
-        release: The release on which it last started successfully, or to which it moved while stopped.
-        digest: A digest of that release and of its settings then. It is empty while a restart is due.
-        was_failing: Whether it was failing before the last change of release, which it then cannot hold up.
+        keep: How many backups the service keeps.
+        recipients: The age or SSH public keys that backups are encrypted to, or absolute paths of files that list such
+            keys.
+        release: The release on which the service last started successfully, or to which it moved while stopped.
+        digest: A digest of `release`, and of the units and settings at that time. Empty while a restart is due.
+        was_failing: Whether the service was failing before the last change of release. If so, its failure does not undo
+            that change.
     """
 
     name: str
@@ -124,34 +132,34 @@ class Service:
 
     @property
     def is_central(self) -> bool:
-        """Whether it may run the node, so that the others depend on it."""
+        """Whether the service may run the node, on which the other services depend."""
         return self.kind in {"node", "server"}
 
     @property
     def sites(self) -> dict[str, str]:
-        """The names that Caddy serves for it, each with the kind of service that answers there."""
+        """The domains that Caddy serves for this service, each with the kind of service that answers there."""
         kinds = {self.domain: self.kind, self.node_domain: "node", self.gateway_domain: "gateway"}
         return {domain: kind for domain, kind in kinds.items() if domain}
 
     @property
     def settings_files(self) -> list[str]:
-        """The names of the files with its variables. A server also reads those of its parts, and the last one wins."""
+        """The names of the service's settings files. A server also reads its components' files, and later files win."""
         stems = ["membershipd", "gateway", "ui"] if self.kind == "server" else []
         return [f"{stem}.env" for stem in (*stems, self.stem)]
 
     def option(self, name: str) -> str:
-        """Return the value of its argument `--name=VALUE`, or ""."""
+        """Return the value of the service's argument `--name=VALUE`, or "" if there is no such argument."""
         prefix = f"--{name}="
         return next((word.removeprefix(prefix) for word in self.arguments if word.startswith(prefix)), "")
 
     @property
     def stem(self) -> str:
-        """The name of its settings file, and of its units after `unibus-`."""
+        """The NAME in the service's settings file `NAME.env` and in its unit `unibus-NAME.service`."""
         return "membershipd" if self.kind == "node" else self.name
 
     @property
     def unit(self) -> str:
-        """The unit that runs its command."""
+        """The unit that runs the service's command."""
         return f"unibus-{self.stem}.service"
 
     @property
@@ -161,18 +169,19 @@ class Service:
 
     @property
     def log_hint(self) -> str:
-        """Where to find its log."""
+        """Advice on where to find the service's log."""
         return f"see journalctl --user -u {self.unit}"
 
 
 def render_units(service: Service, node_unit: str) -> dict[str, str]:
-    """Return the unit files of a service, by name. The others take their hardening from the text of the node's."""
+    """Return a service's unit files, by name. Other services copy their hardening options from `node_unit`."""
     if service.kind == "node":
         return {NODE_UNIT: node_unit}
     hardening = node_unit.partition("\n# Hardening")[2].partition("\n\n")[0].splitlines()[1:]
     kind = KINDS[service.kind]
     words = list(map(_quote, service.arguments))
-    if not kind.command:  # systemd would take some first characters as prefixes, and rejects others
+    # Use `env`, because systemd reads some first characters of a command as prefixes, and rejects others.
+    if not kind.command:
         words[:1] = [f"{_BIN}/{name}"] if (name := service.arguments[0]) in RELEASE_PROGRAMS else ["env", words[0]]
     lines = [
         f"# Generated by unibus, which overwrites changes. Use: systemctl --user edit {service.unit}",
@@ -196,7 +205,7 @@ def render_units(service: Service, node_unit: str) -> dict[str, str]:
 
 
 def render_sandbox(template: str, root: Path, data_dir: Path, pythons: Iterable[Path]) -> str:
-    """Return the drop-in that shows the node only the releases in `root`, their `pythons` and its data."""
+    """Return the systemd drop-in that lets the node see only the releases in `root`, their `pythons` and its data."""
     paths = [("BindReadOnlyPaths", f"{root}"), ("BindPaths", f"{data_dir}")]
     paths += [("BindReadOnlyPaths", f"-{path}") for path in sorted(set(pythons)) if not path.is_relative_to("/usr")]
     if data_dir.name == "local_files" and data_dir.parent not in {root, Path("/")}:
@@ -211,7 +220,10 @@ def backup_service(profile: str, directory: str, recipients: Sequence[str], keep
 
 
 def backup_script(recipients: Iterable[str], keep: int) -> str:
-    """Return the backup service's argument. 0.1 runs it, and 0.2 and 0.3 take the recipients from it."""
+    """Return the shell script that is the backup service's argument.
+
+    Release 0.1 runs the script, and 0.2 and 0.3 read the recipients from it.
+    """
     options = shlex.join(f"--encrypt-to={recipient}" for recipient in recipients)
     return (
         f'unibus backup "bus-$(date -u +%Y%m%dT%H%M%SZ).backup.age" {options}; '
@@ -222,8 +234,8 @@ def backup_script(recipients: Iterable[str], keep: int) -> str:
 def migrate_recipients(service: Service) -> None:
     """Set the `recipients` of a saved backup service that a release up to 0.2 has installed or changed.
 
-    Those write only the script. After a rollback they also keep our `recipients`, which may name a key that has been
-    replaced since, so a script that differs from them wins.
+    Those releases write only the script. After a rollback they also preserve the saved `recipients`, which may name a
+    key that has been replaced since. If the script and `recipients` differ, the script therefore wins.
 
     Raises:
         ValueError: The script is damaged.
@@ -238,7 +250,7 @@ def migrate_recipients(service: Service) -> None:
 
 def is_bot_name(name: str) -> bool:
     """Return whether `name` is a handle that no other kind of service uses."""
-    reserved = {*KINDS, "membershipd"} - {"bot", "server"}  # a bot may be older than that kind
+    reserved = {*KINDS, "membershipd"} - {"bot", "server"}  # an installed bot may predate the kind "server"
     return bool(re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,31}", name)) and name not in reserved
 
 

@@ -17,18 +17,19 @@ _PUBLIC_BINDS = {"UNIBUS_HTTP_BIND": "0.0.0.0:8470", "UNIBUS_NATS_BIND": "0.0.0.
 def plan_server(
     services: Mapping[str, Service], profile: str, *, domain: str, url: str, backups: Path | None, has_phones: bool
 ) -> Service:
-    """Return the service with these choices. Those that are empty come from the services that it replaces.
+    """Return the service `server` with the given options. Empty options are taken from the services that it replaces.
 
     Args:
-        services: The installed ones.
-        profile: The owner's.
-        domain: The name under which the system's Caddy serves it.
-        url: The origin of the operator's own proxy, instead.
+        services: The installed services, by name.
+        profile: The name of the owner's profile.
+        domain: The domain under which the system's Caddy serves the server.
+        url: The origin of the operator's own proxy, as an alternative to `domain`.
         backups: The directory for the nightly backups.
-        has_phones: Whether any browser is paired, or any user hosted. Cookies and pushes belong to one origin.
+        has_phones: Whether any browser is paired, or any user is hosted. If so, the origin must not change, because
+            cookies and push subscriptions belong to one origin.
 
     Raises:
-        InvalidInputError: There is no address, or it is not the one that the paired phones belong to.
+        InvalidInputError: There is no address, or it differs from the address at which the phones were paired.
     """
     absent = Service("", "")
     old = services.get("server", absent)
@@ -86,7 +87,10 @@ def check_settings(installation: Installation) -> None:
 
 
 def keep_public_binds(text: str) -> str:
-    """Return a node's settings with its default addresses spelled out, since a server's node defaults to loopback."""
+    """Return a node's settings with its default public addresses written out.
+
+    Without them, the node would listen only on loopback once it runs inside a whole server.
+    """
     for name, address in _PUBLIC_BINDS.items():
         is_external = name == "UNIBUS_NATS_BIND" and re.search("(?m)^[^#]*(UNIBUS_NATS_URL|--nats-url)", text)
         if not (is_external or settings.read_setting(text, name)):

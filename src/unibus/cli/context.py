@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 REQUEST_TIMEOUT = 5.0  # seconds
 CLUSTER_REQUEST_TIMEOUT = 30.0  # long enough for a leader election
-MAX_LOG_AGE = 5.0  # seconds for which the steps of one command reuse a log that it has fetched
+MAX_LOG_AGE = 5.0  # seconds for which the steps of one command reuse a log that the command has fetched
 _STDOUT = 1
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ T = TypeVar("T")
 class CliContext:
     """The global options, with helpers to connect and to print results.
 
-    `options` are the root command's parameters, which global options after the subcommand still update.
+    `options` are the root command's parameters. Global options that follow the subcommand update that dictionary later.
     """
 
     def __init__(self, options: dict[str, Any]) -> None:
@@ -55,15 +55,15 @@ class CliContext:
 
     @property
     def overrides(self) -> dict[str, Any]:
-        """The settings from flags and the environment, with None for those that are not set."""
+        """The connection settings from options and environment variables. A setting that is not given is None."""
         return {name: self._options[name] for name in ("url", "identity", "state", "ca", "client_cert")}
 
     @cached_property
     def profile(self) -> "Profile":
-        """The effective settings."""
+        """The effective settings: the saved profile, with the overrides applied."""
         from unibus.cli.log_handler import configure_logging
 
-        configure_logging()  # for warnings about them
+        configure_logging()  # resolving the profile may log warnings
         return _facade.resolve_profile(self.profile_name, **self.overrides)
 
     @property
@@ -87,7 +87,7 @@ class CliContext:
         return timeout_for(self.url)
 
     def wait_for_bus(self, seconds: float) -> None:
-        """Make later connections retry each request and each message for this long."""
+        """Make later connections retry each request and each message for up to `seconds`."""
         self._timeouts = {"timeout": seconds, "send_timeout": seconds}
 
     def load_identity(self) -> "IdentityKeys":
@@ -129,7 +129,7 @@ class CliContext:
 
     @asynccontextmanager
     async def connect(self, *, bot: bool = False) -> "AsyncIterator[Client]":
-        """Connect to the bus, printing its id on first contact."""
+        """Connect to the bus, and print the bus's id on first contact."""
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
@@ -163,14 +163,14 @@ class CliContext:
         return self.run_with_client(with_room)
 
 
-@cache  # once, or each reconnection would freeze the garbage of the one before
+@cache  # only once, or each reconnection would freeze the previous connection's garbage
 def _import_client() -> None:
     with pause_gc():
         import_module("unibus.client.client")
 
 
 def timeout_for(url: str) -> float:
-    """Return the request timeout for `url`. With several nodes it is long enough for a failover."""
+    """Return the request timeout for `url`. With several nodes, the timeout is long enough for a failover."""
     return CLUSTER_REQUEST_TIMEOUT if "," in url else REQUEST_TIMEOUT
 
 
@@ -199,7 +199,10 @@ def run(operation: Coroutine[Any, Any, T], *, use_uvloop: bool = False) -> T:
 
 
 def run_with_cleanup(operation: Coroutine[Any, Any, T]) -> T:
-    """Like `run`, but SIGTERM and SIGHUP cancel `operation` as Ctrl-C does, so that it removes its temporary files."""
+    """Run a coroutine and return its result. SIGTERM and SIGHUP cancel the coroutine, as Ctrl-C does.
+
+    The coroutine can therefore remove its temporary files before the process exits.
+    """
     received: list[int] = []
 
     async def cancel_on_signal() -> T:
@@ -266,13 +269,13 @@ async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]
 
 
 class OutputPath(click.Path):
-    """The path of a file that a command may create. It refuses `-`, by which people mean standard output."""
+    """The path of a file that a command may create. `-` is refused, because users expect it to mean standard output."""
 
     def __init__(self, *, dir_okay: bool = False) -> None:
         super().__init__(path_type=Path, dir_okay=dir_okay)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Check the path before `Path` makes `./-` the same as `-`."""
+        """Refuse `-`. This checks the text, because `Path` would also turn `./-` into `-`."""
         if value == "-":
             self.fail("'-' does not mean standard input or output here: name a file", param, ctx)
         return super().convert(value, param, ctx)
@@ -282,7 +285,7 @@ pass_cli = click.make_pass_decorator(CliContext)
 data_dir_option = partial(
     click.option, envvar="UNIBUS_DATA_DIR", show_envvar=True, type=click.Path(path_type=Path, file_okay=False)
 )
-in_server_option = click.option("--in-server", is_flag=True, hidden=True)  # for the parts of a whole server
+in_server_option = click.option("--in-server", is_flag=True, hidden=True)  # set for the components of a whole server
 nats_server_option = click.option(
     "--nats-server",
     envvar="UNIBUS_NATS_SERVER",

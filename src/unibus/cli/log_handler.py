@@ -22,12 +22,12 @@ class _FirstWaitHandler(logging.Handler):
 
 
 def _print_record(text: str) -> None:
-    with suppress(OSError):  # a log on a full disk must not abort the request or the push that writes to it
+    with suppress(OSError):  # a full disk must not abort the request or the push that is being logged
         print_note(with_global_options(sanitize(text)))
 
 
 def _is_first_report(record: logging.LogRecord) -> bool:
-    """Some commands connect several times, and each connection warns about the same devices."""
+    """Return whether this message is new. Some commands connect several times, and would repeat each device warning."""
     is_first = record.getMessage() not in _reported
     _reported.add(record.getMessage())
     return is_first

@@ -93,7 +93,7 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except UnknownUserError as error:
-            if ctx.obj.is_enrolling:  # the command knows the cause
+            if ctx.obj.is_enrolling:  # an enrolling command's error already names the cause
                 raise
             raise UnknownUserError(with_global_options(UnknownUserError().message)) from error
         except UnibusError as error:

@@ -54,7 +54,7 @@ def _display_width(text: str) -> int:
 
 
 def repeat_in_advice(*commands: str) -> Callable[[click.Context, click.Parameter, object], object]:
-    """Return an option callback that makes `with_global_options` repeat the option after each of `commands`."""
+    """Return an option callback that adds the option to each of `commands` when an error suggests that command."""
 
     def record(context: click.Context, option: click.Parameter, value: object) -> object:
         if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
@@ -66,15 +66,17 @@ def repeat_in_advice(*commands: str) -> Callable[[click.Context, click.Parameter
 
 
 def with_global_options(text: str) -> str:
-    """Insert the current global options, and those marked by `repeat_in_advice`, into each `unibus COMMAND` in `text`.
+    """Insert the current global options into each `unibus COMMAND` in `text`.
 
-    Without them, a suggested command would use a different node, identity or cluster. A command for another person
-    or machine, which is written as "ask an admin to run unibus COMMAND", is left alone.
+    Options that `repeat_in_advice` has marked are inserted too. Without these options, a suggested command would use a
+    different node, identity or cluster. A command for another person or machine, which is written as "ask an admin to
+    run unibus COMMAND", is left alone.
     """
     context = click.get_current_context(silent=True)
     if context is None:  # asyncio may log after the command has returned
         return text
-    for command, option in reversed(context.meta.get(_REPEATED_OPTIONS, [])):  # a subcommand's before its group's
+    # Insert a subcommand's options before its group's.
+    for command, option in reversed(context.meta.get(_REPEATED_OPTIONS, [])):
         text = text.replace(f"unibus {command}", f"unibus {command} {option}")
     root = context.find_root()
     options = "".join(
@@ -121,7 +123,7 @@ def print_qr(text: str) -> None:
 
 
 def describe_hosts(room: "Room") -> list[str]:
-    """Say which web hosts can read a room, or its earlier messages."""
+    """Return lines that say which web hosts can read a room, or the room's earlier messages."""
     current = room.hosts
     lines = []
     for host in dict.fromkeys(chain(*current.values())):
@@ -132,7 +134,7 @@ def describe_hosts(room: "Room") -> list[str]:
 
 
 def note_hosts(room: "Room") -> None:
-    """Print `describe_hosts` to standard error."""
+    """Print to standard error which web hosts can read a room, or the room's earlier messages."""
     for line in describe_hosts(room):
         print_note(f"{sanitize(room.name)}: {line}")
 

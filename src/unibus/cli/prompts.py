@@ -1,4 +1,4 @@
-"""Reads answers from a terminal, or from a script's standard input. Call these outside the event loop."""
+"""Reads answers from a terminal, or from a script's standard input. Call these functions outside the event loop."""
 
 import sys
 from collections.abc import Callable
@@ -14,7 +14,9 @@ T = TypeVar("T")
 
 
 def ask(prompt: str, accept: Callable[[str], T], *, secret: bool = False) -> T:
-    """Pass an answer to `accept` and return its result. On a terminal, ask again if it raises `InvalidInputError`.
+    """Ask for an answer, and return the result of `accept(answer)`.
+
+    On a terminal, ask again if `accept` raises `InvalidInputError`, up to `MAX_ATTEMPTS` attempts in all.
 
     Raises:
         InvalidInputError: The last attempt was rejected.
@@ -25,7 +27,8 @@ def ask(prompt: str, accept: Callable[[str], T], *, secret: bool = False) -> T:
         try:
             return accept(click.prompt(prompt, hide_input=secret, err=True))
         except InvalidInputError as error:
-            if error.code != InvalidInputError.code:  # such as a limit, which another answer would reach too
+            # A subclass, such as for a limit, which another answer would not fix.
+            if error.code != InvalidInputError.code:
                 raise
             print_note(sanitize(error.message))
     return accept(click.prompt(prompt, hide_input=secret, err=True))

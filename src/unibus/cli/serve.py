@@ -85,7 +85,7 @@ def command(
     rooms. If that profile's bus is elsewhere, no node is started.
     """
     require_server_support()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 would ignore it until the components are supervised
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # without a handler, PID 1 ignores SIGTERM
     from unibus._machine.server_layout import ServerLayout
     from unibus.ops.serve import checks, container
     from unibus.ops.serve.settings import Settings, choose_address
@@ -133,7 +133,7 @@ async def _serve(cli: CliContext, settings: "Settings") -> None:
         send_fields(socket_address(os.environ.get("NOTIFY_SOCKET", "")), {"READY": "1"})
 
     def stop() -> None:
-        if not server.cancelling():  # a second signal must not interrupt the first one's work
+        if not server.cancelling():  # a second signal must not interrupt the shutdown
             log(NAME, "stopping")
             server.cancel()
 
@@ -148,7 +148,10 @@ async def _serve(cli: CliContext, settings: "Settings") -> None:
 
 
 def _offer_first_run(cli: CliContext, settings: "Settings") -> None:
-    """Print the link, unless the bus is set up. Other users may read the journal, so there the installer prints it."""
+    """Print the setup link, unless the bus is already set up.
+
+    Under systemd, the installer prints the link instead, because other users may be able to read the journal.
+    """
     from unibus.apps._setup_link import renew_link
 
     if _is_journal(sys.stdout.fileno()):
@@ -166,6 +169,9 @@ def _offer_first_run(cli: CliContext, settings: "Settings") -> None:
 
 
 def _is_journal(descriptor: int) -> bool:
-    """A desktop's terminals can inherit the variable, so it must name this very stream (systemd.exec(5))."""
+    """Return whether a file descriptor writes to systemd's journal.
+
+    A desktop's terminals can inherit JOURNAL_STREAM, so the variable must name this very stream (systemd.exec(5)).
+    """
     status = os.fstat(descriptor)
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"

@@ -27,21 +27,21 @@ def daemon() -> None:
 
 
 def exit_on_interrupt() -> AbstractContextManager[None]:
-    """Make Ctrl-C terminate the process silently. During imports, Python may drop it or print a traceback.
+    """Make Ctrl-C terminate the process silently. During imports, Python may ignore Ctrl-C or print a traceback.
 
-    No cleanup runs, so use it only before the command has changed anything.
+    No cleanup runs, so use this function only before the command has changed anything.
     """
     return _handle_interrupt(signal.SIG_DFL)
 
 
 @contextmanager
 def pause_gc() -> Iterator[None]:
-    """Keep the garbage collector from scanning what the block imports, all of which lives until the process exits."""
+    """Keep the garbage collector from scanning the block's imports, which live until the process exits."""
     gc.disable()
     try:
         yield
     finally:
-        gc.freeze()  # or the next collection would scan it all
+        gc.freeze()  # otherwise the next collection would scan all those objects
         gc.enable()
 
 

@@ -30,19 +30,22 @@ class TextCommand(click.Command):
 
 
 def encode_arguments(arguments: Iterable[str]) -> bytes:
-    """Join text arguments into a payload, as `to_utf8` converts it."""
+    """Join text arguments with spaces into a payload, converted to UTF-8 if possible."""
     return to_utf8(os.fsencode(" ".join(arguments)))
 
 
 def to_utf8(data: bytes) -> bytes:
-    """Convert text from the locale's encoding, unless it is UTF-8 already. What is neither is kept, with a note."""
+    """Convert text from the locale's encoding to UTF-8, unless it is already UTF-8.
+
+    Data that is valid in neither encoding is returned unchanged, and a note is printed.
+    """
     try:
         data.decode()
     except UnicodeDecodeError:
         try:
             return os.fsdecode(data).encode()
         except UnicodeError:
-            _note_binary()  # refusing it would lose an alert
+            _note_binary()  # refusing the data could lose an alert
     return data
 
 

@@ -135,7 +135,8 @@ def command(
         if stop or demo:
             raise click.UsageError("--public-url cannot be used with --stop or --demo")
         services = [parse_origin(url) for url in push_service]
-        # A server has checked its address, which may be http://localhost, and it starts before there is a profile.
+        # A whole server has already checked its address, which may be http://localhost. It also starts the interface
+        # before there is a profile to check.
         origin = public_url if in_server else check_public_url(cli, public_url, on_bus_host=on_bus_host)
         public = PublicOptions(origin, public_port, services, host_users or 0, in_server=in_server)
     if stop:
@@ -243,9 +244,9 @@ def _open_pairings(cli: CliContext) -> "Pairings":
 
 
 def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
-    """Check that this profile may serve phones at a URL, and return its origin. Call this outside the event loop.
+    """Check that this profile may serve phones at a URL, and return the URL's origin. Call outside the event loop.
 
-    On the bus's host it asks for a confirmation, unless `on_bus_host` gives it.
+    On the machine that runs the bus, the user must confirm, unless `on_bus_host` is set.
     """
     from unibus.apps._invite_links import parse_origin
 
@@ -255,7 +256,8 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
         if client.devices.recovery_key is None:
             raise ConstraintError("whoever breaks into this machine could take over your user: run unibus recovery new")
 
-    with suppress(UnavailableError):  # it must start before the bus does, so the listener checks this too
+    # The interface must be able to start before the bus, so its listener repeats this check.
+    with suppress(UnavailableError):
         cli.run_with_client(check_recovery_code)
     if not on_bus_host and any(_is_this_machine(node.host or "") for node in _facade.parse_urls(cli.url)):
         print_note("this machine also runs the bus: whoever controls it gets your keys, and can read all your rooms")
@@ -270,7 +272,7 @@ def _is_this_machine(host: str) -> bool:
             with suppress(OSError), socket.socket(family, kind) as probe:
                 probe.bind(address)
                 return True
-    return (Path.home() / ".config/unibus/membershipd.env").exists()  # behind NAT, its address is on no interface
+    return (Path.home() / ".config/unibus/membershipd.env").exists()  # behind NAT, no network interface has the address
 
 
 async def _open(
@@ -294,7 +296,8 @@ async def _open(
     last_port = instance.port
     link = await instance.find()
     stopped = asyncio.Event()
-    # After an upgrade it would serve the new scripts with its old code, unless it is a service with its own release.
+    # After an upgrade, the running interface would serve the new scripts with its old code, so stop it. An interface
+    # that is a service has its own release, and is left alone.
     if link and instance.is_outdated and not (Path.home() / ".config/systemd/user/unibus-ui.service").exists():
         own = None if public else account.profile
         if own and (Pairings(own).browsers() or hosted_profiles(own)):
@@ -323,7 +326,7 @@ async def _open(
 
 
 def add_menu_entry(cli: CliContext, python: str = sys.executable) -> None:
-    """Add an entry to the desktop's menu that opens this profile's interface, and starts it if necessary."""
+    """Add a desktop menu entry that opens this profile's web interface, and starts the interface if needed."""
     from unibus.apps.ui.menu import install_menu_entry
 
     options = {"profile": cli.profile_name, **cli.overrides}
@@ -393,7 +396,7 @@ def _server_command(cli: CliContext, port: int | None, public: "PublicOptions | 
 
 
 def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, foreground: bool, curl: str = "") -> None:
-    """Print the link, and open it if there is a private directory for the redirect."""
+    """Print the link. With `redirect_directory`, also open the link in a browser, through a private file there."""
     from unibus.apps.ui.server import write_redirect
 
     result = {"url": link}
@@ -414,7 +417,7 @@ def _open_browser(page: str) -> None:
 
 
 def _has_graphical_browser() -> bool:
-    """Rule out text browsers, which cannot run the interface and would cover the link in the terminal."""
+    """Return whether the default browser is graphical. A text browser cannot run the page, and hides the link."""
     try:
         name = webbrowser.get().name
     except webbrowser.Error:

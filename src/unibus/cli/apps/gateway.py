@@ -110,7 +110,7 @@ def command(
     if click.get_current_context().invoked_subcommand is not None:
         return
     if sys.platform != "win32":
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the gateway handles it
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # ignore SIGHUP until the gateway installs its handler
     from unibus.apps.gateway.server import GatewayOptions, run_gateway
 
     if (tls_cert is None) != (tls_key is None):
@@ -138,7 +138,7 @@ def command(
         print_note(f"warning: tokens and messages sent to {host} are not encrypted: use --tls-cert and --tls-key")
 
     def on_ready(url: str) -> None:
-        with suppress(OSError):  # it is only the default of --public-url
+        with suppress(OSError):  # the file only provides the default for a token's --public-url
             replace_if_changed(_url_path(cli), public_url or url)
         cli.print_result({"url": url}, f"listening on {url}")
 
@@ -257,7 +257,7 @@ def add_token(
         raise click.UsageError(f"invalid token name {name!r}: use printable characters")
     schedule = _parse_schedule(expect or None, zone, grace)
     source_kind = _check_kind(kind, read, write, schedule) if kind else None
-    own_profile = cli.profile  # `_open_gateway` replaces it
+    own_profile = cli.profile  # save it now, because `_open_gateway` replaces `cli.profile`
     gateway = _open_gateway(cli)
     address = _phone_url(url or gateway.url) if qr else None
 
@@ -420,7 +420,10 @@ def _names_identity(cli: CliContext) -> bool:
 
 
 def _select_gateway(cli: CliContext) -> None:
-    """Use the gateway's profile. With the user's own, any token could command bots in their name."""
+    """Switch to the gateway's profile, unless the user has named a profile or an identity.
+
+    With the user's own profile, any token could command bots in the user's name.
+    """
     if _names_identity(cli):
         return
     try:
@@ -451,11 +454,11 @@ async def _list_own_rooms(profile: unibus.Profile, bus_id: str) -> list[unibus.R
 
 
 async def _check_gateway_rooms(gateway: unibus.Client, names: tuple[str, ...], own_rooms: list[unibus.Room]) -> None:
-    """Check that the gateway is in each named room, and that the name means no other room among `own_rooms`."""
+    """Check that the gateway is in each named room, and that the user has no different room with the same name."""
     for name in names:
         try:
             target = await gateway.room(name)
-        except NotFoundError as error:  # its message says "you", but the person may be in the room
+        except NotFoundError as error:  # the error says "you", but the user may well be in the room
             if any(room.name == name for room in await gateway.rooms()):
                 raise  # the name is ambiguous
             raise NotFoundError(

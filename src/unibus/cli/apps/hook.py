@@ -116,7 +116,7 @@ def install(
     from unibus.apps.hook.checks import TERMINAL_ADVICE
 
     path = agent.settings_path()
-    hook_settings.read_settings(path)  # before an invite is used up
+    hook_settings.read_settings(path)  # fail on invalid settings before an invite is used up
     profile = _ensure_profile(cli, name or _default_name(agent), room, invite)
 
     async def inspect() -> tuple[str, str, list["User"]]:
@@ -168,7 +168,7 @@ def _ensure_profile(cli: CliContext, name: str, room: str, invite: str | None) -
     if invite is not None:
         try:
             return redeem_invite(cli, invite, name)
-        except ConstraintError as error:  # its own advice names options that do not apply here
+        except ConstraintError as error:  # the error's own advice names options that do not apply here
             reason = re.split("[:;] ", error.message)[0]
             raise ConstraintError(
                 f"{reason}: omit --invite to keep this machine's user, or add a new --name"
@@ -223,7 +223,7 @@ async def _find_approvers(client: "Client", room: "Room", handles: tuple[str, ..
 
 
 def _find_exposed_keys(cli: CliContext, client: "Client", approvers: list["User"]) -> Iterator[str]:
-    """Warn about each approver's identity that a profile of this account names or hosts."""
+    """Yield a warning for each approver whose identity the agent could read from this Unix account's profiles."""
     from unibus.apps.pager.phones.pairing import hosted_profiles
 
     handles = {user.id: user.handle for user in approvers}
@@ -330,12 +330,12 @@ def run_hook(agent: Agent, event: str, *, name: str, room: str, approvers: tuple
 
 
 class _NetworkChangedError(Exception):
-    """While a question was open, something else began to respond at the bus's address, such as a captive portal."""
+    """While a question was open, something other than the node responded at its address, such as a captive portal."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Hook:
-    """The steps of `hook run`, with its arguments. `room` and `approvers` are ids."""
+    """The arguments and the steps of `hook run`. `room` and `approvers` are ids."""
 
     agent: Agent
     event: str
@@ -361,12 +361,12 @@ class _Hook:
                     raise _NetworkChangedError from error
         except (InvalidInputError, LocalError):  # such as a call that is too long to show
             if can_step_aside(self.agent, self.event, call):
-                # The agent signs this text, so it must not quote the error, which may be the node's.
+                # The agent signs this text, so the text must not quote the error, which may come from the node.
                 await self.announce(call, "unibus could not ask here. The call may be too long to show.")
             raise
 
     async def announce(self, call: ToolCall, problem: str = "") -> None:
-        """Tell the approvers that the agent is waiting in its terminal. A mention notifies as a question does."""
+        """Tell the approvers that the agent is waiting in its terminal. Mentions notify them, as a question would."""
         notice = build_notice(self.agent, _machine_name(), call, problem)
         async with self._connect() as client:
             room = await client.room(self.room)
@@ -388,10 +388,10 @@ class _Hook:
             self.give_up(call, "the request for approval was withdrawn")
 
     def give_up(self, call: ToolCall | None, cause: str) -> None:
-        """Leave a call that nobody decided to the agent's own prompt, or else block it."""
+        """Handle a call that nobody decided: leave the call to the agent's own prompt if possible, or else block it."""
         if not self.is_dialog(call) and not can_step_aside(self.agent, self.event, call):
             self.deny(call, f"This call is blocked, because {cause}.")
-        elif self.agent is CLAUDE and cause == _STOPPED:  # usually by an answer in the terminal
+        elif self.agent is CLAUDE and cause == _STOPPED:  # the user has usually answered in the terminal
             print_line("{}")
         else:
             message = sanitize(f"Answer in the terminal, because {cause}.")
@@ -400,8 +400,8 @@ class _Hook:
     def deny(self, call: ToolCall | None, reason: str) -> None:
         """Block a call, and tell the model why."""
         print_line(json.dumps(encode_denial(self.event, reason)))
-        # Agents ignore that if anything else has written to standard output, such as the shell's startup file. The call
-        # is then undecided, and only the exit status can block it.
+        # Agents ignore the denial above if anything else has written to standard output, such as the shell's startup
+        # file. The call is then undecided, and only the exit status can block it.
         if find_fallback(self.agent, self.event, call) is Fallback.MAY_RUN:
             with redirect_stderr(sys.__stderr__):
                 print_note(reason)

@@ -38,7 +38,8 @@ def command(context: click.Context, deploy_dir: Path | None) -> None:
     if name == "demo" or (WINDOWS and name not in {"posture", "scale", "remove"}):
         require_server_support()
     if deploy_dir is None and Path("nodes.env").exists():
-        deploy_dir = Path(".." if Path("deploy-cluster").exists() else ".")  # a checkout's files belong in deploy
+        # In a checkout's deploy/cluster, the deploy directory is the parent.
+        deploy_dir = Path(".." if Path("deploy-cluster").exists() else ".")
     context.meta["unibus.deploy"] = deploy_dir or Path("deploy")
 
 

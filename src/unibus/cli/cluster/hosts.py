@@ -1,7 +1,7 @@
 """`unibus cluster bundle|deploy|roll|up`: install and restart remote nodes.
 
-Hosts are changed only with --yes. Every command that changes a host is printed first. `deploy` and `roll` label it
-HUMAN because it needs the operator's approval.
+Hosts are changed only with --yes. Every command that changes a host is printed first. `deploy` and `roll` label each
+such command HUMAN, because the command needs the operator's approval.
 """
 
 import os
@@ -208,7 +208,7 @@ def up(
 
 
 def _print_progress(text: str) -> None:
-    """Print a note that may quote a host."""
+    """Print a progress note. The text may quote a host's output, so it is escaped."""
     print_note(sanitize(text))
 
 

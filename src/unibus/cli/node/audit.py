@@ -39,7 +39,7 @@ def command(cli: CliContext, since: int, *, follow: bool) -> None:
     async def fetch(client: "Client") -> "list[AuditEntry]":
         if not follow:
             return await client.admin.audit_log(after)
-        # Retried with the same client, which stays with one node: each node numbers its own entries.
+        # Retry with the same client, which stays with one node, because each node numbers its own entries.
         return await unibus.retry_outages(lambda: client.admin.audit_log(after, wait=LONG_POLL_TIMEOUT))
 
     run(run_until_stdout_closes(lambda: unibus.retry_outages(print_entries) if follow else print_entries()))

@@ -79,7 +79,7 @@ def _convert(cli: CliContext, data_dir: Path, nats_url: str | None, nats_server:
     from unibus.server.data_dir import STORE_FILE
 
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())  # failures are raised instead
-    ca = click.get_current_context().find_root().params["ca"]  # a profile's CA is for the bus, not for this server
+    ca = click.get_current_context().find_root().params["ca"]  # a profile's CA is for the bus, not for nats-server
     external = None if nats_url is None else parse_migration_url(nats_url, ca)
     with progress_bar() as progress:
         result = run(convert(data_dir, nats_url=external, nats_server=nats_server, progress=progress, dry_run=dry_run))

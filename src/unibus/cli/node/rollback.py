@@ -62,7 +62,7 @@ def accept(cli: CliContext, *, yes: bool) -> None:
 
 
 def _find_other_identities(cli: CliContext, failures: list[UnibusError]) -> "list[Profile]":
-    """Return the identities to cover besides `cli.profile`. Options such as --url apply to them too."""
+    """Return the identities besides `cli.profile` that must accept the rollback, with options such as --url applied."""
     from unibus.apps.pager.phones.pairing import hosted_profiles
 
     identities = hosted_profiles(cli.profile)
@@ -73,7 +73,7 @@ def _find_other_identities(cli: CliContext, failures: list[UnibusError]) -> "lis
 
 
 class _Confirmation:
-    """Asks about each loss once, although a machine's identities share most of their rooms."""
+    """Asks the user to confirm each loss only once, although a machine's identities share most of their rooms."""
 
     def __init__(self, cli: CliContext, *, yes: bool) -> None:
         self.shown: list[RolledBackLog] = []

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class BlobIdCommand(click.Command):
-    """A command that accepts blob ids that start with a dash, as one in 64 does."""
+    """A command that accepts blob ids that start with a dash. One id in 64 starts with a dash."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, prefixing such ids so that click does not treat them as options."""

@@ -70,7 +70,7 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
 
 
 def _confirm(chosen: "list[Message]", others: "list[Message]") -> bool:
-    """Ask before deleting `chosen`, and return whether the `others` in their frames are to be deleted too."""
+    """Ask before deleting `chosen`, and return whether to also delete `others`, the other messages in their frames."""
     if not click.confirm(f"Delete {_count(len(chosen))} for everyone?", err=True):
         raise InvalidInputError("nothing was deleted")
     if others:
@@ -99,7 +99,7 @@ async def _fetch_frames(target: "Room", room: str, wanted: "list[Position]", *, 
 
 
 async def _delete(room: "Room", messages: "list[Message]", *, whole_frame: bool) -> int:
-    """Delete messages in order, and return how many others remain in their frames."""
+    """Delete messages in order, and return how many other messages remain in their frames."""
     remaining: dict[int, int] = {}
     for index, message in enumerate(messages):
         if whole_frame and message.position.sequence in remaining:

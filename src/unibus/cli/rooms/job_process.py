@@ -26,12 +26,13 @@ KILL_DELAY = 5.0  # seconds between SIGTERM and SIGKILL
 _DRAIN_TIMEOUT = 1.0  # seconds to wait for more output after the command has ended
 _POLL_INTERVAL = 0.05  # seconds
 _MAX_LINE_BYTES = 64 * 1024
-_KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'  # another worker will run the job
+# Kills the job's command if this worker dies, because another worker will run the job.
+_KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'
 _REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
 
 
 def is_inside_job(message_id: str) -> bool:
-    """Return whether a worker has started this process for that message."""
+    """Return whether a worker has started this process for the job with the id `message_id`."""
     return os.environ.get("UNIBUS_JOB_ID") == message_id
 
 
@@ -58,7 +59,10 @@ async def run_job(arguments: tuple[str, ...], room: "Room", message: "Message") 
 
 
 class _Command(asyncio.SubprocessProtocol):
-    """One run. Unlike `asyncio.subprocess.Process`, it can end while a background process holds its pipes."""
+    """One run of a job's command.
+
+    Unlike `asyncio.subprocess.Process`, a run can end while a background process still holds the command's pipes.
+    """
 
     def __init__(self, message: "Message") -> None:
         self._message = message
@@ -92,7 +96,7 @@ class _Command(asyncio.SubprocessProtocol):
 
     async def run(self, arguments: tuple[str, ...], environment: dict[str, str]) -> bytes | None:
         try:
-            # In its own session, it does not get the terminal's Ctrl-C, and can be killed together with its children.
+            # In its own session, the command does not get the terminal's Ctrl-C, and can be killed with its children.
             process, _ = await asyncio.get_running_loop().subprocess_exec(
                 lambda: self, *arguments, env=environment, start_new_session=True
             )
@@ -117,7 +121,7 @@ class _Command(asyncio.SubprocessProtocol):
         return output or None
 
     async def _keep_reading(self, process: asyncio.SubprocessTransport) -> None:
-        """Keep the pipes open after the job, or a process that it left running would get SIGPIPE."""
+        """Keep the pipes open after the job. Otherwise a process that the job left running would get SIGPIPE."""
         try:
             await self._closed.wait()
         finally:
@@ -142,7 +146,7 @@ class _Command(asyncio.SubprocessProtocol):
             return
         self._note("sending SIGTERM")
         deadline = time.monotonic() + KILL_DELAY
-        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter if the group has exited
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises PermissionError if the group has exited
             os.killpg(process.get_pid(), signal.SIGTERM)
             while time.monotonic() < deadline:
                 with suppress(asyncio.CancelledError):  # the worker repeats its cancellation
@@ -155,7 +159,10 @@ class _Command(asyncio.SubprocessProtocol):
 
 @asynccontextmanager
 async def _watchdog(script: str, argument: str) -> AsyncIterator[None]:
-    """Run a script that outlives the worker. It gets a line after the block, or no line if the worker dies in it."""
+    """Run a shell script that can clean up even if the worker dies.
+
+    The script reads one line from standard input when the block ends, or end of file if the worker dies in the block.
+    """
     if sys.platform == "win32":
         yield
         return

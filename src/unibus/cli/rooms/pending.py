@@ -1,4 +1,4 @@
-"""`unibus pending`: list what needs this user, in all rooms, and check their replies to it."""
+"""`unibus pending`: list the questions, alerts and problems that need this user. Also checks the user's replies."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -81,7 +81,7 @@ def _parse_since(text: str) -> datetime:
 
 
 def _print_room(cli: CliContext, user_id: str, room: unibus.Room, name: str, items: unibus.OpenItems) -> int:
-    """Print what is waiting in a room, and why that may be incomplete. Return the number of items."""
+    """Print a room's waiting items, and why the list may be incomplete. Return the number of items."""
     now = datetime.now(UTC)
     waiting = items.waiting(user_id, now, room.retention.max_age)
     for state in waiting:
@@ -101,7 +101,7 @@ async def _list_node_problems(client: unibus.Client) -> list[str]:
 
 
 def _note_limits(loaded: dict[unibus.Room, unibus.OpenItems]) -> None:
-    """Say in which rooms an older alert could be open without being listed."""
+    """Print a note that names the rooms in which an older alert could be open without being listed."""
     from unibus.apps._sources.checks import OWN_ROOM_SUFFIX
 
     starts = {room: items.searched_since for room, items in loaded.items() if items.searched_since}
@@ -133,7 +133,7 @@ def list_phone_problems(profile: unibus.Profile) -> list[str]:
 
 
 async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iterable[str]) -> None:
-    """Warn if a stored reply to a question or an alert has no effect. It is still a message, so this is no error."""
+    """Warn if a stored reply to a question or an alert has no effect. The reply was sent, so this is not an error."""
     try:
         recent = await room.history(_RECENT_MESSAGES, unibus.Position(receipt.sequence, receipt.offset + 1))
         messages = {message.id: message for message in recent}
@@ -221,7 +221,10 @@ def _describe_item(room: str, state: "unibus.QuestionState | unibus.AlertState")
 
 
 def _print_item(room: str, state: "unibus.QuestionState | unibus.AlertState", *, may_reply: bool) -> None:
-    """Print an item. The line with the command has none of the sender's words, which all stay right of the rule."""
+    """Print a question or an alert, and the command that replies to it.
+
+    The sender's words all stay to the right of the vertical rule, and never appear in the line with the command.
+    """
     message = state.message
     alert = message.alert or unibus.Alert("")
     if isinstance(state, unibus.QuestionState):

@@ -1,4 +1,4 @@
-"""Where `unibus pending` left off in each room, so that its next run reads only what is new."""
+"""Saves where `unibus pending` left off in each room, so that the next run reads only new messages."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -20,12 +20,12 @@ _FORMAT = FileFormat("saved state of `unibus pending`", "the next run looks back
 
 
 class _OpenOnly(BaseModel):
-    """A room's saved items without the closed alerts, which stay closed until the room or the directory changes.
+    """A room's saved items without the closed alerts. Those alerts stay closed until the room or the directory changes.
 
     Attributes:
         items: The result of `OpenItems.save`.
         position: The position of the room's last message.
-        log_heads: The result of `_describe_log_heads` before the room was read.
+        log_heads: A marker of the room's log and the directory, taken before the room was read.
     """
 
     items: str
@@ -34,18 +34,19 @@ class _OpenOnly(BaseModel):
 
 
 class _Content(BaseModel):
-    """By room id: the result of `OpenItems.save`, and a hash of what the interface had saved by then."""
+    """The saved state. Each room id has the result of `OpenItems.save`, and a hash of the web interface's entry."""
 
     open_items: dict[str, str] = {}
     interface_hashes: dict[str, str] = {}
-    # By the hash of the entry in `open_items`, which 0.3 replaces without updating this member.
+    # Keyed by the hash of the entry in `open_items`, because 0.3 replaces that entry without updating this member.
     open_only: dict[str, _OpenOnly] = {}
 
 
 class PendingState:
-    """A profile's file of positions, ids and checks. A file that cannot be used is reported and skipped.
+    """A profile's saved positions, ids and checks. An unusable file is reported and skipped.
 
-    Whenever the web interface has saved something new for a room, that is used instead: it may know older alerts.
+    If the web interface has saved a newer entry for a room, that entry is used instead, because it may include older
+    alerts.
     """
 
     def __init__(self, state_path: Path) -> None:
@@ -60,7 +61,7 @@ class PendingState:
             _report(error)
 
     async def read(self, client: unibus.Client, room: unibus.Room) -> unibus.OpenItems:
-        """Return a room's open items, with the errors of `Room.open_items`. Closed alerts may be left out."""
+        """Return a room's open items, possibly without the closed alerts. Raises the errors of `Room.open_items`."""
         self._log_heads[room.id] = _describe_log_heads(client, room)
         saved = self._saved or _Content()
         if room.id in saved.open_items and saved.interface_hashes.get(room.id) == self._hash_interface(room.id):
@@ -73,9 +74,9 @@ class PendingState:
         return await room.open_items(self._interface.get(room.id))
 
     def save(self, loaded: Mapping[str, unibus.OpenItems], *, all_rooms: bool) -> None:
-        """Save the items of each room, by its id. If these are `all_rooms` of the user, forget the others.
+        """Save the items in `loaded`, by room id. With `all_rooms`, also forget the rooms that are not in `loaded`.
 
-        Of concurrent runs, the last one wins. That is safe, because each entry is complete up to its own position.
+        If runs are concurrent, the last save wins. That is safe, because each entry is complete up to its own position.
         """
         if self._saved is None:
             return
@@ -112,7 +113,7 @@ class PendingState:
 
 
 def _describe_log_heads(client: unibus.Client, room: unibus.Room) -> str:
-    """Return a text that changes with each deletion and revocation. Both can reopen an alert without a message."""
+    """Return a marker that changes with each deletion and revocation. Either can reopen an alert without a message."""
     return f"{room.change_count} {client.admin.directory.sequence}"
 
 
@@ -123,7 +124,7 @@ def _without_closed_alerts(items: unibus.OpenItems) -> unibus.OpenItems:
 
 
 async def _read_if_unchanged(client: unibus.Client, room: unibus.Room, saved: _OpenOnly) -> unibus.OpenItems | None:
-    """Fetch only the open items. Return None if anything has changed, so that a closed alert may have reopened."""
+    """Fetch only the open items. Return None if anything has changed, because a closed alert may then have reopened."""
     newest = await room.history(1)
     if not newest or newest[0].position != saved.position or _describe_log_heads(client, room) != saved.log_heads:
         return None

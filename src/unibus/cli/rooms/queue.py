@@ -102,7 +102,8 @@ def submit(
     elif reply is not None and sys.stdout.isatty():
         print_line("\n".join(map(sanitize, reply.text.expandtabs().split("\n"))))
     elif reply is not None:
-        click.echo(reply.data, nl="text" in text_or_base64(reply.data))  # `unibus work` took the newline off
+        # Restore the newline that `unibus work` removed.
+        click.echo(reply.data, nl="text" in text_or_base64(reply.data))
 
 
 @command.command("list", epilog=examples("unibus queue list jobs", "unibus queue list builds --worker builder"))
@@ -236,7 +237,7 @@ def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], f
 async def _find_jobs(
     room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
 ) -> "tuple[Queue, list[Job]]":
-    """Return the queue and its "failed" or "unfinished" jobs at `positions`, or all of them if none are given."""
+    """Return the queue and its jobs in `state` ("failed" or "unfinished"), limited to `positions` if any are given."""
     group = room.queue(queue, workers=workers)
     wanted = set(map(unibus.Position.parse, positions))
     jobs = [

@@ -153,7 +153,7 @@ def show(cli: CliContext, room: str) -> None:
     async def fetch(target: "Room") -> "tuple[Room, str]":
         try:
             return target, await target.topic()
-        except VerificationError as error:  # the members are needed to repair the room
+        except VerificationError as error:  # still show the members, which the user needs to repair the room
             print_note(f"cannot read the topic: {with_global_options(sanitize(error.message))}")
             return target, ""
 
@@ -226,7 +226,7 @@ def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *
 
 
 def _confirm_hosts(cli: CliContext, room: str, handles: list[str]) -> None:
-    """For each hosted user, say what their host would get, and raise `InvalidInputError` unless that is confirmed."""
+    """Show what each hosted user's host would get access to, and raise `InvalidInputError` unless the user confirms."""
     from unibus.apps._invite_links import describe_history
 
     async def fetch(client: "Client") -> "tuple[Room, list[User]]":

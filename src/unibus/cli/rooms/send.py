@@ -199,7 +199,7 @@ def _suggest_retry() -> Iterator[None]:
 
 
 def _start_timer() -> Callable[[], datetime]:
-    """Return a function that tells when this was called, even if the clock was ahead and has been corrected since."""
+    """Return a function that gives the time of this call, even if the clock was ahead and has been corrected since."""
     started_at = time.time()
     monotonic_start = time.monotonic()
 
@@ -246,7 +246,7 @@ def _alert_status(firing: str | None, resolved: str | None) -> Literal["firing",
 def _alert_headers(
     alert: Alert, priorities: tuple[str, ...], link: str | None, *, quiet: bool
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the usable headers, and the lines for the text that name the others."""
+    """Return the usable headers, and notes on the ignored values. The notes are added to the message's text."""
     notes: list[str] = []
     if not (alert.headers or priorities or link):
         return {}, notes
@@ -266,7 +266,7 @@ def _alert_headers(
 
 
 def _has_no_input() -> bool:
-    """Return whether standard input is nothing, as opposed to a program's output that may turn out to be empty."""
+    """Return whether there is no standard input at all, as opposed to a pipe that may turn out to be empty."""
     if not sys.stdin or (not WINDOWS and os.path.samestat(os.fstat(0), Path(os.devnull).stat())):
         return True
     if LINUX:  # cron starts a session, and gives it an empty pipe unless the job's line has a %
@@ -390,7 +390,7 @@ async def _single_message(message: bytes) -> AsyncIterator[bytes]:
 
 
 async def read_whole(descriptor: int, *, is_text: bool = False) -> bytes:
-    """Read a file descriptor to its end, as one message. Unless it `is_text` or a terminal, it may be binary."""
+    """Read a file descriptor to its end, as one message. Convert to UTF-8 only with `is_text`, or from a terminal."""
     data = bytearray()
     while len(data) <= MAX_LINE_BYTES:
         if not (chunk := await _read_chunk(descriptor)):

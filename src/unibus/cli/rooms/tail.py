@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 DEFAULT_LAST = 10
 WATCHED_MESSAGES = 10_000
-"""The deletion of one of this many last printed messages is reported."""
+"""How many of the last printed messages are watched, to report their deletion."""
 _CLOCK_SLACK = timedelta(minutes=1)  # between a sender's time and the node's
 _WATCH_INTERVAL = 0.5  # seconds
 _LATEST_TIMEOUT = 30.0  # seconds for each request, which may wait behind other users' requests
@@ -223,7 +223,7 @@ def _select_rooms(rooms: Sequence[str], limit: int | None, *, all_rooms: bool) -
 
 
 class _RoomSelection:
-    """The rooms to read: those that were `requested`, or else all. `names` says how each one is shown."""
+    """The rooms to read: the `requested` rooms, or else all rooms. `names` maps each room to its displayed name."""
 
     def __init__(self, requested: Sequence[str]) -> None:
         self._requested = requested
@@ -431,7 +431,7 @@ class _Printer:
             raise
 
     async def _is_open(self, room: "Room", message: "Message", question: "unibus.Question") -> bool:
-        """Look ahead once for each room, because an old question's answer is printed only later."""
+        """Return whether a question is still open. Read ahead once per room, because answers are printed later."""
         now = datetime.now(UTC)
         if question.deadline <= now:
             return False
@@ -444,7 +444,10 @@ class _Printer:
         return state is None or state.status(now) == "open"
 
     async def watch_changes(self) -> None:
-        """Poll the local state, which announcements keep current. `Client.events` would fetch every room's log."""
+        """Report deletions and new web hosts, until cancelled.
+
+        This polls the local state, which announcements keep current. `Client.events` would fetch every room's log.
+        """
         seen: dict[Room, int] = {}
         while True:
             await asyncio.sleep(_WATCH_INTERVAL)
@@ -483,7 +486,10 @@ def print_message(
     revoked: bool = False,
     room: "tuple[Room, str] | None" = None,
 ) -> None:
-    """Print a message or signal. `revoked` means that its device is revoked now. `room` comes with its column."""
+    """Print a message or a signal.
+
+    `revoked` means that the sender's device is revoked now. `room` is the room and the text for its column.
+    """
     if as_json:
         print_json(_to_json(message, revoked=revoked, room=room[0] if room else None))
     else:
@@ -527,7 +533,7 @@ def _print_text(
         parts = [question.reveal_text() + reveal_question(message.text.removeprefix(question.text))]
     elif alert and alert.status:
         title = join((f"[{alert.status}]", title), " ")
-    if source and title:  # among the sender's words, because it is only that
+    if source and title:  # print the source with the sender's text, because it is only the sender's claim
         title = f"[{source}] {title}"
     elif source:
         parts[0] = f"[{source}] {parts[0]}"

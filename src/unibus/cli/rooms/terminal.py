@@ -39,14 +39,14 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
             click.style(f"{sender:<{_SENDER_WIDTH}}", fg=_SENDER_COLORS[sum(sender.encode()) % len(_SENDER_COLORS)]),
         )
     )
-    if len(sender) > _SENDER_WIDTH:  # shortened, it could pass for another handle
+    if len(sender) > _SENDER_WIDTH:  # a shortened handle could pass for another handle
         heading += f"\n{indent}"
     lines = (f"{indent if number else heading} {rule} {row}" for number, row in enumerate(rows))
     click.echo("\n".join(lines), color=sys.stdout.isatty() and _use_color())
 
 
 def warn_of_non_ascii(question: "unibus.Question") -> None:
-    """Name the lines of a question's block that may not be what they seem."""
+    """Warn about lines in a question's block that contain non-ASCII characters, which can imitate other characters."""
     _, lines = _facade.reveal_parts(question)
     if warning := describe_non_ascii(lines):
         print_note(f"warning: {warning}")
@@ -78,7 +78,7 @@ def _wrap(line: str, width: int) -> Iterator[str]:
 
 
 def _max_cells(char: str) -> int:
-    """Return the most cells that a character may take. Terminals disagree about symbols and combining marks."""
+    """Return the maximum width of a character in cells. Terminals disagree about symbols and combining marks."""
     if char.isascii():
         return 1
     return 1 if unicodedata.category(char)[0] in "LM" and unicodedata.east_asian_width(char) not in "FW" else 2

@@ -40,7 +40,8 @@ command.add_command(install)
 
 
 @command.command("nightly", epilog=examples("unibus service nightly"))
-@click.option("--server", is_flag=True, hidden=True)  # for unibus serve, even if there is also a backup service
+# `unibus serve` passes this, to back up the whole server even if a backup service is installed.
+@click.option("--server", is_flag=True, hidden=True)
 @pass_cli
 def nightly(cli: CliContext, *, server: bool) -> None:
     """Take the nightly backup of the whole server now.
@@ -58,7 +59,8 @@ def nightly(cli: CliContext, *, server: bool) -> None:
     layout = ServerLayout.load()
     installation = Installation(layout.root.resolve())
     if "backup" in installation.services and not server:
-        profile_name = cli.profile_name or installation.services["backup"].profile  # the current one may be elsewhere
+        # The current profile may be for another bus.
+        profile_name = cli.profile_name or installation.services["backup"].profile
         cli.profile = resolve_profile(profile_name, **cli.overrides)
         run_with_cleanup(back_up(installation, cli.profile, cli.connect, report))
         return
@@ -128,7 +130,7 @@ def _install_restored(cli: CliContext, manager: "ServiceManager", services: Sequ
         except StartupError as error:
             if service.is_central:
                 raise
-            errors.append(error.message)  # one missing program must not hold up the others
+            errors.append(error.message)  # one service's missing program must not hold up the other services
     if errors:
         raise StartupError("; ".join([*errors, "fix that, then repeat this command"]))
 

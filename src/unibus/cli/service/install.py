@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from unibus import Client
     from unibus.ops.systemd.manager import ServiceManager
 
-_BACKUP_USER = "backup"  # and its profile
+_BACKUP_USER = "backup"  # the handle of the backup user, and the name of its profile
 
 
 def _parse_domain(_context: click.Context, _option: click.Parameter, name: str | None) -> str:
@@ -79,7 +79,7 @@ def install(cli: CliContext, domain: str, tls: str | None, *, no_sandbox: bool, 
     with open_manager(cli) as manager:
         from unibus.server.data_dir import check_not_foreign
 
-        # Before the unit is replaced, because the Go membershipd's unit has the same name.
+        # Check this before the unit is replaced, because the Go membershipd's unit has the same name.
         check_not_foreign(checkout / "local_files" if checkout else manager.data_dir)
         manager.check_conflict("node", "node")
         if checkout:
@@ -288,7 +288,10 @@ def _has_phones(profile_name: str) -> bool:
 
 
 def _choose_profile(cli: CliContext, old: Service | None) -> str | None:
-    """Return the name of the given profile, or of the `old` service's. Phones and tokens are a profile's own."""
+    """Return the name of the profile that the user gave, or else the profile of the installed service `old`.
+
+    Only a bot may change its profile, because phones and tokens belong to one profile.
+    """
     if old is None:
         return cli.profile_name
     if old.kind != "bot" and cli.profile_name not in {None, old.profile}:
@@ -301,7 +304,7 @@ def _choose_profile(cli: CliContext, old: Service | None) -> str | None:
 
 
 def _create_key() -> str:
-    """Show a new age key once, and return its public half."""
+    """Create an age key, show its private key once, and return its public key."""
     if not (sys.stdin.isatty() and click.confirm("Create a key for the backups?", default=True, err=True)):
         raise click.UsageError("pass --encrypt-to, or run this on a terminal to create a key")
     *_, public, secret = host.run("age-keygen").stdout.split()
@@ -316,7 +319,10 @@ def _check_overrides(cli: CliContext) -> None:
 
 
 def _new_service(cli: CliContext, manager: "ServiceManager", name: str, kind: str, domain: str, advice: str) -> Service:
-    """Return a service with a saved profile. Only the interface defaults to the user's own."""
+    """Return a service that uses a saved profile, and select that profile.
+
+    The web interface defaults to the user's current profile, and other services to the profile called `name`.
+    """
     _check_overrides(cli)
     manager.check_conflict(name, kind)
     old = manager.services.get(name)

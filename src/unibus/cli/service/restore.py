@@ -16,7 +16,7 @@ from unibus.server.backup import age
 
 
 def prepare(installation: Installation, directory: Path, key_file: Path | None) -> HostRestore:
-    """Open the latest night with `key_file`, or else ask for the recovery code."""
+    """Decrypt and check the latest backup with `key_file`. Without a key file, ask for the recovery code."""
     key: Path | bytes
     if key_file:
         key = key_file.read_bytes() if key_file.is_fifo() else key_file
@@ -31,7 +31,10 @@ def prepare(installation: Installation, directory: Path, key_file: Path | None) 
 
 
 def restore_files(restore: HostRestore, report: Callable[[str], None], *, yes: bool) -> None:
-    """Restore what is missing of the night, if the user agrees to what it would start."""
+    """Restore the bus and the files that are still missing, once the user has confirmed the backup's services.
+
+    The user must then also confirm who would get access when the services start.
+    """
     _confirm(restore.describe(), "Are these your services?", yes=yes)
     bus = None
     if restore.needs_bus:

@@ -1,4 +1,4 @@
-"""The table of services, with what is wrong with each."""
+"""Prints the table of services, and each service's problems."""
 
 import re
 import time

@@ -31,7 +31,7 @@ checkout_option = click.option("--checkout", type=click.Path(path_type=Path), hi
 def open_manager(
     cli: CliContext, *, lock: bool = True, installed: bool = False, needs_systemd: bool = True
 ) -> "Iterator[ServiceManager]":
-    """Yield this user's services. With `installed`, there must be some."""
+    """Yield the manager of this user's services. With `installed`, raise NotFoundError if no service is installed."""
     if not LINUX:
         raise StartupError("services need Linux with systemd")
     from unibus.deploy import release
@@ -48,7 +48,7 @@ def open_manager(
 
 
 def warn_of_new_backup_contents(manager: "ServiceManager") -> None:
-    """Warn if the nightly backup has not included identities so far."""
+    """Warn that the nightly backup now includes identities, if no earlier backup has included them."""
     from unibus.ops.backups import nights
 
     job = manager.services.get("backup")
@@ -61,7 +61,7 @@ def warn_of_new_backup_contents(manager: "ServiceManager") -> None:
 
 
 def require_package(manager: "ServiceManager", program: str) -> None:
-    """Install the distribution's package for `program` if that is missing."""
+    """Install the distribution's package for `program`, if the program is missing."""
     if run_as_root(manager, host.plan_packages(program), f"to install {program}"):
         raise StartupError(f"{program} is missing: install it, then repeat this command")
 
@@ -86,7 +86,7 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
     if upgrade:
         warn_of_new_backup_contents(manager)
     if service.kind == "backup":
-        BackupStatus.delete(manager.root)  # of an earlier unibus serve
+        BackupStatus.delete(manager.root)  # an earlier unibus serve may have left a status file
         manager.report("taking a backup")
         if not host.try_systemctl("start", service.unit):
             raise StartupError(f"the timer is installed, but the backup failed: {service.log_hint}")
@@ -108,7 +108,10 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
 
 
 def _warn_of_network_variables(manager: "ServiceManager", service: Service) -> None:
-    """The variables are not copied, because a shell's proxy or CA file may be gone long before the service is."""
+    """Warn if this shell has proxy or CA variables that the service lacks.
+
+    The variables are not copied, because the service may run long after the shell's proxy or CA file is gone.
+    """
     if service.kind == "node":  # a node sends no HTTP requests
         return
     texts = [host.systemctl("show-environment"), *map(read_text, manager.list_settings_paths(service))]
@@ -120,7 +123,7 @@ def _warn_of_network_variables(manager: "ServiceManager", service: Service) -> N
 
 
 def run_as_root(manager: "ServiceManager", steps: list[str], purpose: str) -> list[str]:
-    """Run `steps` with sudo, or else print and return them."""
+    """Run `steps` with sudo. If that is impossible or declined, print the steps for the user and return them."""
 
     def confirm(steps: list[str]) -> bool:
         text = "\n  ".join(["these steps need root:", *steps])

@@ -109,7 +109,7 @@ def link_machine(
             close_stdout()
         device = _approve(cli, token, name, retry_command)
     except BaseException:
-        with suppress(UnibusError):  # this only tells the new machine to stop waiting: the invite grants nothing
+        with suppress(UnibusError):  # withdrawing only tells the new machine to stop waiting: the invite grants nothing
             cli.run_with_client(lambda client: client.admin.withdraw_invite(token))
         raise
     if cli.json:
@@ -145,7 +145,7 @@ def _add_file(cli: CliContext, name: str, path: Path) -> None:
                 name, (unibus.profiles.new_identity if is_new else unibus.profiles.load_identity)(path)
             )
         except (InvalidInputError, ForbiddenError):
-            if is_new:  # after any other error it may have been added, and the next attempt needs the file
+            if is_new:  # after any other error, the device may have been added, and the next attempt needs the file
                 path.unlink()  # noqa: ASYNC240 - nothing else runs on the event loop
             raise
 
@@ -284,12 +284,12 @@ def _find_unnamed(client: "Client", names: Sequence[str], keep: tuple[str, ...])
 def _confirm(
     client: "Client", devices: "Sequence[Device]", names: Sequence[str], keep: tuple[str, ...]
 ) -> tuple[str, ...]:
-    """Show all devices, and return those to keep."""
+    """Show all devices, ask which ones to keep, and return their names once the user confirms the revocation."""
     unnamed = _find_unnamed(client, names, keep)
     rows = (_format_row(client, device) for device in devices)
     print_note("\n".join(format_table(_HEADER, rows)))
     for name in unnamed:
-        # Keeping a device also keeps those that it added.
+        # Keeping a device also keeps the devices that it added.
         if name in _find_unnamed(client, names, keep) and click.confirm(
             f"A lost device added {name}. Did you do that yourself, and do you still have it?", err=True
         ):

@@ -38,9 +38,12 @@ def read_bootstrap_token(path: Path) -> str:
 
 
 def _check_needs_admin(cli: CliContext) -> None:
-    """Raise the usual reasons for a missing token: the daemon has not started, or has deleted it after use."""
+    """Raise an error that explains a missing bootstrap token, if one of the two usual causes applies.
+
+    Either the node is not running, or the bus already has an admin, and the node has deleted the used token.
+    """
     profile = _facade.draft_profile(cli.profile_name, **cli.overrides)
-    with suppress(ForbiddenError):  # a proxy hides the report
+    with suppress(ForbiddenError):  # a proxy hides the health report
         if run(_facade.fetch_health(profile.url, REQUEST_TIMEOUT, _facade.tls_context_for(profile))).initialized:
             raise ConstraintError(
                 f"the bus at {profile.url} already has its first admin: "

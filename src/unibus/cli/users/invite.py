@@ -48,7 +48,7 @@ def parse_duration(text: str) -> int:
 
 
 def parse_time(text: str, now: datetime) -> datetime | None:
-    """Parse an age such as 7d, or an ISO 8601 date that is local by default. Return None for anything else."""
+    """Parse an age such as 7d, or an ISO 8601 date, in local time by default. Return None for any other text."""
     with suppress(InvalidInputError):
         return datetime.fromtimestamp(max(0, now.timestamp() - parse_duration(text)), UTC)
     if "-" in text:  # otherwise a mistyped number could pass as a date
@@ -68,7 +68,7 @@ role_option = click.option(
 
 
 def address_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that say how an invite reaches the bus."""
+    """Add the options that set the bus's address and CA in an invite."""
     at = click.option(
         "--public-url", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]"
     )
@@ -197,7 +197,7 @@ async def _add_after_join(client: "Client", token: "InviteToken", rooms: "list[R
 
 
 def close_stdout() -> None:
-    """Close standard output before waiting for a join, because the next command in a pipe may read to its end."""
+    """Close standard output before waiting for a join, because the next command in a pipe may wait for end of file."""
     sys.stdout.flush()
     with Path(os.devnull).open("wb") as null:
         os.dup2(null.fileno(), sys.stdout.fileno())
@@ -221,7 +221,7 @@ def print_invite(token: "InviteToken", *, qr: bool) -> None:
 
 
 def _is_piped() -> bool:
-    """Return whether the token goes to a program, usually a local `join`, which explains a wrong address itself."""
+    """Return whether standard output is a pipe. The reader is usually a local `join`, which reports a wrong address."""
     return stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode)
 
 

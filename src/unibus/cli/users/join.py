@@ -15,7 +15,10 @@ from unibus.errors import InvalidInputError, UnavailableError
 
 
 def _read_token(text: str) -> "_facade.DecodedToken":
-    """For `-`, read the first line with text. The input may stay open: `sudo` or `ssh` around an inviter holds it."""
+    """Parse a token. For `-`, read the first non-blank line of standard input.
+
+    Do not wait for end of file: if the inviter runs through `sudo` or `ssh`, that program keeps the pipe open.
+    """
     if text == "-":
         while (line := sys.stdin.buffer.readline(65536)).isspace():
             pass
@@ -54,7 +57,7 @@ def command(cli: CliContext, token: str, handle: str | None) -> None:
 
 
 def redeem_invite(cli: CliContext, text: str, name: str) -> "unibus.Profile":
-    """Join with a new identity, in the profile `name`. That is also the handle, unless the invite sets one."""
+    """Join with a new identity, in the profile `name`. The handle is also `name`, unless the invite sets a handle."""
     invite = _read_token(text)
     cli.is_enrolling = True
     options: dict[str, Any] = _build_options(cli, invite) | {"name": name, "identity": None, "state": None}
@@ -86,7 +89,7 @@ def link(cli: CliContext, token: str, *, created_by_me: bool) -> None:
             raise InvalidInputError(
                 "nothing was linked: run this in a terminal, or pass --created-by-me if you created the token yourself"
             )
-        # One question covers both cases, because a token that could choose its question would choose the milder one.
+        # Ask one question for both cases. If the token decided the question, an attacker would pick the milder one.
         question = "Did you just create this token yourself, or request it from the person who hosts your account?"
         if not click.confirm(question, err=True):
             raise InvalidInputError("nothing was linked: ask whoever sent you this token for an invite instead")

@@ -1,4 +1,4 @@
-"""Finds this machine's other identities on a bus, such as a server's gateway, for commands that cover them all."""
+"""Finds this machine's other identities on a bus, such as a server's gateway, for commands that apply to them all."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def find_other_profiles(cli: CliContext, failures: list[UnibusError]) -> "list[Profile]":
-    """Return the saved profiles of other identities on the bus of `cli.profile`, or none with --identity or --state."""
+    """Return the saved profiles of other identities on the bus of `cli.profile`.
+
+    With --identity or --state, the user means only one identity, so the list is empty.
+    """
     bus = cli.profile.bus or cli.profile.pinned_bus()
     if bus is None or cli.overrides["identity"] or cli.overrides["state"]:
         return []
@@ -31,7 +34,7 @@ def find_other_profiles(cli: CliContext, failures: list[UnibusError]) -> "list[P
 
 @contextmanager
 def skip_on_error(name: str, failures: list[UnibusError]) -> Iterator[None]:
-    """Report an error and continue, because one damaged file must not keep the other identities waiting."""
+    """Report an error in the block and continue, so that one damaged file does not hold up the other identities."""
     try:
         yield
     except UnknownUserError:

@@ -146,7 +146,10 @@ def _update_other_profiles(
 def print_enrollment(
     cli: CliContext, enrollment: "unibus.profiles.Enrollment", headline: str, *suggestions: str, **extra: object
 ) -> None:
-    """Print a new profile, and the next commands with only the options that they still need. `extra` is for --json."""
+    """Print a new profile and the commands to run next, each with only the options that it still needs.
+
+    `extra` adds fields to the output of --json.
+    """
     profile = enrollment.profile
     name = profile.name if enrollment.saved else None
     fields = _facade.profile_to_json(profile)

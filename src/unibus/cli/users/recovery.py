@@ -61,7 +61,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     saved = read_code(path) if path and path.exists() else None
 
     async def check_existing(client: "unibus.Client") -> tuple[bool, bool, str]:
-        _refuse_backup_user(client)  # before a code that would not work is shown or saved
+        _refuse_backup_user(client)  # refuse before showing or saving a code that would not work
         has_code = client.devices.recovery_key is not None
         _advise_only_admin(client)
         return has_code, saved is not None and client.devices.is_recovery_code(saved), _facade.shareable_url(client)
@@ -78,7 +78,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
         cli.print_result({"recovery_code": "unchanged"}, message)
         return
     current = require_code(recovery_file, "replacing your recovery code needs the current one") if has_code else None
-    if current is not None:  # before the user writes down a code that would not work
+    if current is not None:  # check the current code before the user writes down a new code that would not work
         cli.run_with_client(check_current)
     is_local = all(map(_facade.is_local, _facade.parse_urls(url)))
     lines = (*_PURPOSE, _LOCAL_ADDRESS) if is_local else _PURPOSE
@@ -206,7 +206,8 @@ def _register(cli: CliContext, code: str, current: str | None) -> None:
     try:
         cli.run_with_client(lambda client: client.devices.set_recovery_code(code, current=current))
     except (UnibusError, KeyboardInterrupt) as error:
-        if not isinstance(error, InvalidInputError):  # the response may have been lost, and not the request
+        # The node may have applied the request, and only the response was lost.
+        if not isinstance(error, InvalidInputError):
             advice = (
                 "the new code may be in effect: "
                 "keep both the new code and any old code, and see the date in unibus device list"

@@ -1,4 +1,4 @@
-"""Gets the recovery code for the commands that need it. It is never an argument, which other processes could see."""
+"""Reads the recovery code for commands that need it. The code is never an argument, which other processes could see."""
 
 import sys
 from collections.abc import Callable, Coroutine
@@ -27,7 +27,7 @@ recovery_file_option = click.option(
 
 
 def read_code(path: Path) -> str:
-    """Return the well-formed code in a private file, or ask for it if `path` is `STDIN`.
+    """Return the recovery code from a private file, or ask for the code if `path` is `STDIN`. The format is checked.
 
     Raises:
         InvalidInputError: The code is mistyped.
@@ -46,7 +46,7 @@ def read_code(path: Path) -> str:
 
 
 def require_code(path: Path | None, reason: str) -> str:
-    """Return the code from --recovery-file, or else give `reason` and ask for it on the terminal.
+    """Return the code from --recovery-file, or else print `reason` and ask for the code on the terminal.
 
     Raises:
         RecoveryCodeRequiredError: There is neither a file nor a terminal.
@@ -61,7 +61,7 @@ def require_code(path: Path | None, reason: str) -> str:
 def run_with_code(
     cli: CliContext, path: Path | None, operation: "Callable[[Client, str | None], Coroutine[Any, Any, T]]"
 ) -> T:
-    """Run `operation` without a recovery code, and again with the code if it needs one."""
+    """Run `operation` without a recovery code. If the operation needs the code, get the code and run it again."""
     try:
         return cli.run_with_client(lambda client: operation(client, None))
     except RecoveryCodeRequiredError as error:

@@ -28,7 +28,7 @@ def _parse_loss(text: str) -> datetime:
 
 
 def review_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add --since and --all. The command gets `since`, which is None with --all, and `everything`."""
+    """Add --since and --all. The command receives the arguments `since`, which is None with --all, and `everything`."""
 
     def parse(context: click.Context, _option: click.Parameter, text: str | None) -> datetime | None:
         if text is not None and context.params["everything"]:
@@ -42,7 +42,7 @@ def review_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def run_review(cli: CliContext, result: "Revocation", since: datetime | None, *, ask_when: bool) -> "Revocation":
-    """Ask when the devices were lost if necessary, and then `review_devices` on a new connection."""
+    """Review what the revoked devices did, on a new connection. With `ask_when`, first ask when they were lost."""
     if ask_when and since is None:
         print_note(with_global_options(f"\nto repeat the following review, run `{_repeat_command(result)}`"))
         prompt = "When did you last have the device for certain (12h, 3d, 2026-01-31 or all)"
@@ -53,7 +53,7 @@ def run_review(cli: CliContext, result: "Revocation", since: datetime | None, *,
 async def review_devices(
     cli: CliContext, connection: "AbstractAsyncContextManager[Client]", result: "Revocation", since: datetime | None
 ) -> "Revocation":
-    """Review the revoked devices, print the changes unless --json is set, and return `result` with them."""
+    """Fetch the revoked devices' changes, print them unless --json is set, and return `result` with the changes."""
     try:
         async with connection as client:
             review = await client.devices.review(*result.devices, since=since)
@@ -72,13 +72,14 @@ async def review_devices(
 
 
 def finish_review(cli: CliContext, result: "Revocation", *, interactive: bool) -> None:
-    """Offer to leave the rooms that a revoked device got the user into, and exit with status 1 after a failure."""
+    """Offer to leave each room that the user joined through a revoked device. Exit with status 1 after a failure."""
     for change in result.changes:
         question = f"A lost device got you into {change.room!r} ({change.room_id}). Leave it?"
         if interactive and change.can_leave and change.room_id and click.confirm(sanitize(question), err=True):
             try:
                 cli.run_in_room(change.room_id, lambda room: room.leave())
-            except UnibusError as error:  # an accomplice must not end the questions about other rooms
+            # A thief's accomplice in one room must not prevent the questions about other rooms.
+            except UnibusError as error:
                 result.errors.append(error.message)
     exit_if_incomplete(result, _repeat_command(result))
 
@@ -97,7 +98,7 @@ def review_fields(result: "Revocation") -> dict[str, object]:
 
 
 def format_rooms(result: "Revocation", *, of_devices: bool = False) -> list[str]:
-    """Return the table of affected rooms. `of_devices` means that the user stays."""
+    """Return the table of affected rooms. `of_devices` means that only devices were revoked, and not the user."""
     read_only = (
         "the key rotates before the room's next message"
         if of_devices
@@ -108,7 +109,7 @@ def format_rooms(result: "Revocation", *, of_devices: bool = False) -> list[str]
 
 
 def format_changes(result: "Revocation") -> list[str]:
-    """Return a paragraph for each log, with the commands below the changes that they undo."""
+    """Return the changes to review, grouped by room, with the commands that undo each change below it."""
     lines = []
     for (room_id, name), changes in groupby(result.changes, lambda change: (change.room_id, change.room)):
         lines += ["", sanitize(f"room {name!r} ({room_id})") if room_id else "users and devices"]

@@ -402,9 +402,7 @@ def _pin_bus(
     """Check `bus_id` against the pinned id and the expected id. If neither exists, trust `bus_id` on first use."""
     first_contact = trust_store.pin_bus(bus_id)
     if expected is not None and expected != bus_id:
-        raise WrongBusError(
-            f"this node serves the bus {bus_id}, not {expected}: check the URL and the expected bus id"
-        )
+        raise WrongBusError(f"this node serves the bus {bus_id}, not {expected}: check the URL and the expected bus id")
     if first_contact and expected is None and on_first_contact is not None:
         on_first_contact(bus_id)
 

@@ -43,7 +43,7 @@ def restore_files(restore: HostRestore, report: Callable[[str], None], *, yes: b
         report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
     restore.write_files()
     if bus:
-        restore.tell_interfaces(bus)
+        restore.announce_restore(bus)
     for name in restore.sign_out_administrators():
         report(f"signed out the administrator's browser {sanitize(name)}")
     _confirm(restore.describe_access(), "Start the services? Answer no to revoke some first.", yes=yes)

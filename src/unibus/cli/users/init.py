@@ -37,7 +37,7 @@ def read_bootstrap_token(path: Path) -> str:
     return token
 
 
-def _check_needs_admin(cli: CliContext) -> None:
+def _diagnose_missing_token(cli: CliContext) -> None:
     """Raise an error that explains a missing bootstrap token, if one of the two usual causes applies.
 
     Either the node is not running, or the bus already has an admin, and the node has deleted the used token.
@@ -73,7 +73,7 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
     try:
         token = read_bootstrap_token(token_file)
     except KeyStoreError:
-        _check_needs_admin(cli)
+        _diagnose_missing_token(cli)
         raise
     timeout = timeout_for(cli.overrides["url"] or "")
     result = run(unibus.profiles.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))

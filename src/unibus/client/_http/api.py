@@ -176,8 +176,7 @@ class ControlApi:
         def check(page: RecordsPage) -> None:
             if page.head.sequence < min_sequence:
                 raise LogRolledBackError(
-                    f"the node's {log_name} log ends at {page.head.sequence}, "
-                    f"but {min_sequence} records were verified"
+                    f"the node's {log_name} log ends at {page.head.sequence}, but {min_sequence} records were verified"
                 )
 
         return await self.call(

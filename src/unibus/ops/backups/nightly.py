@@ -54,10 +54,10 @@ async def back_up(
     service = installation.services["backup"]
     job = Job(Path(service.directory), service.recipients, service.keep)
     pack_state = partial(state.pack, installation, profile, state.ServerContents())
-    await write_night(job, installation.data_dir, pack_state, connect, report)
+    await write_backup(job, installation.data_dir, pack_state, connect, report)
 
 
-async def write_night(
+async def write_backup(
     job: Job, data_dir: Path, pack_state: Callable[[str], bytes], connect: Connect, report: Callable[[str], None]
 ) -> int:
     """Write a backup of the bus and a state archive. Delete older backups that exceed `keep` or the disk's space.
@@ -86,7 +86,7 @@ async def write_night(
     # The bus's plaintext goes into this directory too, so that after a crash the next backup finds and deletes it.
     with plaintext_directory(job.scratch, _SCRATCH_PREFIX) as scratch:
         for path, size in _estimate_space(data_dir, directory, job.scratch):
-            _make_room(job, path, size, report)
+            _free_space(job, path, size, report)
         try:
             # Read the state first. If it were newer than the bus's backup, restored services would report a rollback.
             packed = pack_state(now)
@@ -125,7 +125,7 @@ def _estimate_space(data_dir: Path, directory: Path, temporary_dir: Path) -> lis
     ]
 
 
-def _make_room(job: Job, path: Path, size: int, report: Callable[[str], None]) -> None:
+def _free_space(job: Job, path: Path, size: int, report: Callable[[str], None]) -> None:
     """Delete older backups until the disk of `path` has room for `size` bytes.
 
     If deleting all expendable backups would not be enough, delete none and raise `ConstraintError`.

@@ -22,20 +22,20 @@ def list_times(directory: Path, name: str, until: str | None = None) -> list[str
     prefix, suffix = name.split("{}")
     times = []
     for path in directory.glob(name.format(_TIME_GLOB)):
-        night = path.name.removeprefix(prefix).removesuffix(suffix)
+        timestamp = path.name.removeprefix(prefix).removesuffix(suffix)
         try:
-            datetime.fromisoformat(night)
+            datetime.fromisoformat(timestamp)
         except ValueError:  # an impossible date
             continue
-        if until is None or night <= until:
-            times.append(night)
+        if until is None or timestamp <= until:
+            times.append(timestamp)
     return sorted(times)
 
 
-def has_night_since(directory: Path, since: float) -> bool:
+def has_backup_since(directory: Path, since: float) -> bool:
     """Return whether a backup that began at or after the Unix time `since` has both its bus file and its state file."""
     complete = set(list_times(directory, BUS)) & set(list_times(directory, STATE))
-    return any(datetime.fromisoformat(night).timestamp() >= int(since) for night in complete)
+    return any(datetime.fromisoformat(timestamp).timestamp() >= int(since) for timestamp in complete)
 
 
 def list_expendable(directory: Path, keep: int) -> list[Path]:
@@ -46,7 +46,7 @@ def list_expendable(directory: Path, keep: int) -> list[Path]:
     times = list_times(directory, BUS, format_now())  # a backup dated in the future must not count as the latest
     complete = set(times) & set(list_times(directory, STATE))
     latest_complete = max(complete, default=None)
-    return [directory / BUS.format(night) for night in thin_out(times, keep) if night != latest_complete]
+    return [directory / BUS.format(timestamp) for timestamp in thin_out(times, keep) if timestamp != latest_complete]
 
 
 def thin_out(times: Iterable[str], keep: int) -> Iterator[str]:
@@ -59,7 +59,7 @@ def thin_out(times: Iterable[str], keep: int) -> Iterator[str]:
 def _choose_next(times: list[str], keep: int) -> int:
     """Return the index of the backup whose deletion leaves the smallest gap relative to its age."""
     latest = datetime.fromisoformat(times[-1])
-    ages = [latest - datetime.fromisoformat(night) + timedelta(days=1) for night in times]
+    ages = [latest - datetime.fromisoformat(timestamp) + timedelta(days=1) for timestamp in times]
     if ages[0].days > keep:  # otherwise the oldest backup would stay for as long as space is short
         return 0
     inner = range(1, len(times) - 1)
@@ -81,8 +81,8 @@ def delete_old(directory: Path, now: str, keep: int) -> None:
 
     Backups dated after `now` are ignored.
     """
-    earlier = [night for night in reversed(list_times(directory, BUS, now)) if night != now]
-    for night in earlier[keep - 1 :]:
-        (directory / BUS.format(night)).unlink()
-    for night in set(list_times(directory, STATE)) - set(list_times(directory, BUS)):
-        (directory / STATE.format(night)).unlink()
+    earlier = [timestamp for timestamp in reversed(list_times(directory, BUS, now)) if timestamp != now]
+    for timestamp in earlier[keep - 1 :]:
+        (directory / BUS.format(timestamp)).unlink()
+    for timestamp in set(list_times(directory, STATE)) - set(list_times(directory, BUS)):
+        (directory / STATE.format(timestamp)).unlink()

@@ -1,6 +1,6 @@
 """Restores a nightly backup on a new host. A restore replaces no file, and can be repeated after an interruption.
 
-The steps are `prepare_restore`, `restore_bus` if it is needed, `write_files`, `tell_interfaces`,
+The steps are `prepare_restore`, `restore_bus` if it is needed, `write_files`, `announce_restore`,
 `sign_out_administrators`, and `finish_restore` once the services run. The archive can be forged, so the user must
 confirm the output of `describe` before the second step, and the output of `describe_access` before any service starts.
 """
@@ -73,7 +73,7 @@ class HostRestore:
         """Return lines that show which services would run, and which files that they need are missing on this host."""
         lines = [f"{self.directory / STATE.format(self.state_time)} contains:"]
         lines += [f"  {line}" for line in archive.describe(self.manifest, self.files)]
-        targets = _locate(self.installation, self.files)
+        targets = _by_host_path(self.installation, self.files)
         for need in self.manifest.needs:
             if not Path(need).exists() and Path(need) not in targets:
                 lines.append(f"missing: {need}")
@@ -108,7 +108,7 @@ class HostRestore:
     def write_files(self) -> None:
         """Write the archive's files. Existing files are kept, because they may record a later revocation."""
         self._begin()
-        targets = _locate(self.installation, self.files)
+        targets = _by_host_path(self.installation, self.files)
         if self.manifest.server_origin:  # so that the server does not start on localhost by mistake
             origin_path = ServerLayout.load().origin_path
             origin_path.unlink(missing_ok=True)
@@ -120,7 +120,7 @@ class HostRestore:
                 parent.mkdir(0o700, exist_ok=True)
             replace(target, content)
 
-    def tell_interfaces(self, bus: RestoreSummary) -> None:
+    def announce_restore(self, bus: RestoreSummary) -> None:
         """Make this host's web interfaces announce the restore, instead of warning of missing messages.
 
         Call this after `write_files`. The restore is recorded in each interface's own preferences, because a malicious
@@ -139,7 +139,7 @@ class HostRestore:
 
     def sign_out_administrators(self) -> list[str]:
         """Sign out the restored admin browsers, and return the browsers' names. Call this after `write_files`."""
-        restored = _locate(self.installation, self.files)
+        restored = _by_host_path(self.installation, self.files)
         names = []
         for profile in list_profiles():
             if ProfileFile.UI_BROWSERS.beside(profile.state_path) in restored:
@@ -160,8 +160,8 @@ class HostRestore:
     def _begin(self) -> None:
         """Record that a restore is under way, and move aside the data directory of a node that has no bus yet."""
         data_dir = self.installation.data_dir
-        needs_room = self.manifest.includes_node or self.manifest.server_owner
-        if needs_room and (data_dir / TOKEN_FILE).exists():
+        needs_data_dir = self.manifest.includes_node or self.manifest.server_owner
+        if needs_data_dir and (data_dir / TOKEN_FILE).exists():
             with DataDir(data_dir):  # raises while that node runs
                 for path in _list_leftovers(self.installation):
                     path.unlink()
@@ -186,7 +186,7 @@ async def prepare_restore(installation: Installation, directory: Path, key: Path
     """
     resumed_time = read_text(installation.restore_marker)
     directory = find_backup_directory(directory)
-    bus_time, state_time = _choose_nights(directory, resumed_time)
+    bus_time, state_time = _choose_timestamps(directory, resumed_time)
     state_file = directory / STATE.format(state_time)
     with plaintext_directory(installation.root) as scratch:
         plaintext = await age.decrypt_backup(state_file, key, scratch)
@@ -220,7 +220,7 @@ def _find_latest(directory: Path) -> str:
     return max(nights.list_times(directory, BUS), default="")
 
 
-def _choose_nights(directory: Path, resumed_time: str) -> tuple[str, str]:
+def _choose_timestamps(directory: Path, resumed_time: str) -> tuple[str, str]:
     """Return the timestamps of the bus's backup and of the state archive to restore."""
     bus_time = _find_latest(directory)
     if bus_time > nights.format_now():
@@ -236,7 +236,7 @@ def _choose_nights(directory: Path, resumed_time: str) -> tuple[str, str]:
 
 def _check_unused(installation: Installation, files: dict[str, bytes]) -> None:
     leftovers = _list_leftovers(installation)
-    paths = [path for path in _locate(installation, files) if path not in leftovers]
+    paths = [path for path in _by_host_path(installation, files) if path not in leftovers]
     if _has_bus(installation):
         paths = [installation.data_dir]
     for path in paths:
@@ -265,7 +265,7 @@ def _list_leftovers(installation: Installation) -> list[Path]:
     return [path for path in pairing_files if not path.with_suffix("").exists()]  # no state file, so never connected
 
 
-def _locate(installation: Installation, files: dict[str, bytes]) -> dict[Path, bytes]:
+def _by_host_path(installation: Installation, files: dict[str, bytes]) -> dict[Path, bytes]:
     """Return an archive's files by their paths on this host."""
     roots = {"config": installation.config_dir, "tls": installation.data_dir / "tls"}
     targets = {}

@@ -69,12 +69,14 @@ def _read_files(installation: Installation, profiles: Iterable[Profile]) -> dict
         paths += installation.list_settings_paths(service)
     for profile in profiles:
         members = {"version": 1, **asdict(profile), "state": profile.state_path}
-        text = json.dumps(members, indent=2, ensure_ascii=False, default=lambda path: str(_place(path, config_dir)))
+        text = json.dumps(
+            members, indent=2, ensure_ascii=False, default=lambda path: str(_restored_path(path, config_dir))
+        )
         files[f"config/profiles/{profile.name}.json"] = os.fsencode(text)
         paths += filter(None, (profile.identity, profile.ca, profile.client_cert))
         paths += profile_files.list_for_backup(profile.state_path)
     for path in filter(Path.is_file, paths):
-        name = _place(path, config_dir).relative_to(config_dir)
+        name = _restored_path(path, config_dir).relative_to(config_dir)
         files[f"config/{name}"] = path.read_bytes()
 
     tls_dir = installation.data_dir / "tls"
@@ -93,7 +95,7 @@ def _select_profiles(used: Collection[str], own: Profile, *, has_node: bool) -> 
             yield profile
 
 
-def _place(path: Path, config_dir: Path) -> Path:
+def _restored_path(path: Path, config_dir: Path) -> Path:
     """Return the path at which a file is restored, which is always inside the configuration directory."""
     path = Path(os.path.normpath(path))
     if path.is_relative_to(config_dir):

@@ -61,7 +61,7 @@ async def back_up_server(layout: ServerLayout, status: BackupStatus, report: Cal
             origin=read_text(layout.origin_path),
         )
         pack = partial(state.pack, installation, owner, contents)
-        size = await nightly.write_night(job, layout.data_dir, pack, partial(unibus.connect, profile=signer), report)
+        size = await nightly.write_backup(job, layout.data_dir, pack, partial(unibus.connect, profile=signer), report)
 
         data_paths = filter(Path.exists, [layout.data_dir, owner.state_path])
         replace(

@@ -19,7 +19,7 @@ from unibus._errors import describe_os_error
 from unibus._machine.backup_status import BackupStatus
 from unibus.apps._setup_link import SetupLink
 from unibus.errors import KeyStoreError, NotFoundError, UnibusError
-from unibus.ops.backups.nights import has_night_since
+from unibus.ops.backups.nights import has_backup_since
 from unibus.ops.serve.checks import find_profile
 from unibus.ops.serve.components import describe_backup
 from unibus.ops.serve.settings import Settings
@@ -121,7 +121,7 @@ async def _has_files(status: BackupStatus) -> bool:
 
     def check() -> None:
         try:
-            result.set_result(has_night_since(directory, status.succeeded_at))
+            result.set_result(has_backup_since(directory, status.succeeded_at))
         except OSError:
             result.set_result(False)
 

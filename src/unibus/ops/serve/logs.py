@@ -12,7 +12,7 @@ _REPEAT_INTERVAL = 60.0  # seconds
 _QUIET_LEVELS = {"debug", "info"}
 _NODE_METADATA = {"event", "level", "logger", "timestamp"}
 _CADDY_MEMBERS = ("identifier", "error")  # other members can hold a whole request, with its token or cookie
-_CADDY_NEWS = ("certificate obtained", "certificate renewed")
+_CADDY_CERTIFICATE_EVENTS = ("certificate obtained", "certificate renewed")
 _CADDY_NOISE = (
     "admin endpoint disabled",
     "Unnecessary header_up",
@@ -63,7 +63,7 @@ def condense_caddy(line: str) -> str:
     if event is None:
         return sanitize(line)
     message = str(event.get("msg"))
-    is_routine = event.get("level") in _QUIET_LEVELS and not message.startswith(_CADDY_NEWS)
+    is_routine = event.get("level") in _QUIET_LEVELS and not message.startswith(_CADDY_CERTIFICATE_EVENTS)
     if is_routine or message.startswith(_CADDY_NOISE):
         return ""
     details = [str(event[name]) for name in _CADDY_MEMBERS if name in event]

@@ -22,7 +22,7 @@ from unibus._errors import StartupError, UnreachableError
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.files import read_text, replace
 from unibus.ops.systemd import caddy
-from unibus.ops.systemd.units import SERVER_PARTS, Service
+from unibus.ops.systemd.units import REPLACED_BY_SERVER, Service
 
 MIN_SYSTEMD = 251
 WATCH_SECONDS = 30  # how long a service must keep running to count as working
@@ -164,21 +164,21 @@ def probe_domain(domain: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class PartProblem:
+class ComponentProblem:
     """A component of a whole server, such as "gateway", and the component's state, such as "down"."""
 
-    part: str
+    component: str
     state: str
 
     def __str__(self) -> str:
         """Return a clause, such as "the gateway is down"."""
-        return f"the {self.part} is {self.state}"
+        return f"the {self.component} is {self.state}"
 
 
-NOT_LISTENING = PartProblem("server", "not listening")
+NOT_LISTENING = ComponentProblem("server", "not listening")
 
 
-def probe_server() -> list[PartProblem]:
+def probe_server() -> list[ComponentProblem]:
     """Return the problems that this user's `unibus serve` reports in `/healthz`, or `NOT_LISTENING`."""
     url = ServerLayout.load().find_proxy()
     if url is None:
@@ -190,7 +190,7 @@ def probe_server() -> list[PartProblem]:
     except (OSError, http.client.HTTPException, ValueError):
         return [NOT_LISTENING]
     parts = report.get("parts", {"interface": "down"})  # only a running web interface lists the components
-    return [PartProblem(name, state) for name, state in parts.items() if state != "ok"]
+    return [ComponentProblem(name, state) for name, state in parts.items() if state != "ok"]
 
 
 def write_text(path: Path, text: str) -> bool:
@@ -267,7 +267,7 @@ def _list_replaced_sites(service: Service, staging: Path) -> list[Path]:
 
     A site file without a copy in `staging` belongs to another user.
     """
-    names = SERVER_PARTS if service.kind == "server" else ()
+    names = REPLACED_BY_SERVER if service.kind == "server" else ()
     paths = [caddy.site_path(Service(name, name)) for name in names]
     return [path for path in paths if path.exists() and (staging / path.name).exists()]
 

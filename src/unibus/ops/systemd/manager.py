@@ -21,7 +21,7 @@ from unibus.deploy import release
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.ops.systemd import caddy, host, settings, units, whole_server
 from unibus.ops.systemd.installation import Installation
-from unibus.ops.systemd.units import KINDS, NODE_UNIT, SERVER_PARTS, Service
+from unibus.ops.systemd.units import KINDS, NODE_UNIT, REPLACED_BY_SERVER, Service
 
 _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
@@ -62,7 +62,7 @@ class ServiceManager(Installation):
 
     def check_conflict(self, name: str, kind: str) -> None:
         """Raise ConstraintError if the server includes this service, or another kind of service has its name."""
-        if self._server and kind in SERVER_PARTS:
+        if self._server and kind in REPLACED_BY_SERVER:
             raise ConstraintError(
                 f"the {kind} already runs inside unibus-server.service: "
                 "to reconfigure it, run `unibus service install server` again"
@@ -140,7 +140,7 @@ class ServiceManager(Installation):
         if self.services and current and read_release_version(current) < (0, 3):
             raise ConstraintError(f"the services still run {current.name}: first run unibus service upgrade")
         whole_server.check_settings(self)
-        parts = [self.services[name] for name in SERVER_PARTS if name in self.services]
+        parts = [self.services[name] for name in REPLACED_BY_SERVER if name in self.services]
         if not parts:
             self.install(server)
             return
@@ -266,14 +266,14 @@ class ServiceManager(Installation):
                 # A crash may leave either release current, so the sandbox must allow both Pythons.
                 self._write_units(node, new)
             release.switch(self.root, new, self.data_dir)
-        good = release.find_previous(self.root) if release.is_on_trial(self.root) else None
+        fallback = release.find_previous(self.root) if release.is_on_trial(self.root) else None
         try:
             self._restart([node] if node else [], degraded=degraded)
             self._restart(self.services.values())
-            if good:
+            if fallback:
                 self._watch(degraded=degraded)
         except StartupError as error:
-            if not good:
+            if not fallback:
                 raise
             start = partial(self._restart, self.services.values(), degraded=True)
             try:
@@ -281,7 +281,7 @@ class ServiceManager(Installation):
             except (ConstraintError, StartupError) as cause:
                 release.confirm(self.root)  # the new release stays, so the next upgrade must be able to go back to it
                 raise StartupError(f"on {new.name}, {error.message}; going back failed too: {cause.message}") from cause
-            raise StartupError(f"went back to {good.name}, because on {new.name} {error.message}") from error
+            raise StartupError(f"went back to {fallback.name}, because on {new.name} {error.message}") from error
         release.confirm(self.root)
         release.prune(self.root)
 
@@ -296,13 +296,14 @@ class ServiceManager(Installation):
             for service in watched:
                 first = first_states[service.name]
                 if first.state != "inactive" and not _is_running(service.enabled_unit, first.invocation):
-                    raise StartupError(self._explain(service, first.invocation, "has exited"))
+                    raise StartupError(self._report_failure(service, first.invocation, "has exited"))
                 if service.kind == "server" and not degraded:  # it restarts its parts without exiting
                     for problem in host.probe_server():
                         if problem.state == "down":
-                            raise StartupError(self._explain(service, first.invocation, f"reports that {problem}"))
+                            failure = f"reports that {problem}"
+                            raise StartupError(self._report_failure(service, first.invocation, failure))
 
-    def _explain(self, service: Service, invocation: str, problem: str) -> str:
+    def _report_failure(self, service: Service, invocation: str, problem: str) -> str:
         """Report the last log lines of a failed run, which show the exception, and return an error message."""
         for line in host.read_log(invocation):
             self.report(f"{service.name}: {sanitize(line)}")
@@ -389,20 +390,20 @@ class ServiceManager(Installation):
                 if hidden
                 else f"; settings are in {self.settings_path(service)}"
             )
-            return self._explain(service, invocation, f"is not ready: {state.status or state.result}{advice}")
+            return self._report_failure(service, invocation, f"is not ready: {state.status or state.result}{advice}")
         if service.kind == "server":
             if ServerLayout.load().has_live_bus():
                 host.wait(lambda: has_exited() or _has_node_started(), NODE_START_TIMEOUT)
-            host.wait(lambda: has_exited() or not _find_blocking(degraded=degraded), _SERVER_READY_TIMEOUT)
-            problems = [] if has_exited() else _find_blocking(degraded=degraded)
+            host.wait(lambda: has_exited() or not _find_blocking_problems(degraded=degraded), _SERVER_READY_TIMEOUT)
+            problems = [] if has_exited() else _find_blocking_problems(degraded=degraded)
             if problems:
-                return self._explain(service, invocation, f"is not ready: {', '.join(problems)}")
+                return self._report_failure(service, invocation, f"is not ready: {', '.join(problems)}")
         elif port:
             if not host.wait(lambda: has_exited() or host.is_listening(port), _READY_TIMEOUT):
-                return self._explain(service, invocation, f"does not listen on port {port}")
+                return self._report_failure(service, invocation, f"does not listen on port {port}")
         elif service.kind != "backup":
             host.wait(has_exited, _SETTLE_SECONDS)
-        return self._explain(service, invocation, "has exited") if has_exited() else ""
+        return self._report_failure(service, invocation, "has exited") if has_exited() else ""
 
 
 def _check_supported(target: Path) -> None:
@@ -415,9 +416,9 @@ def _check_supported(target: Path) -> None:
         )
 
 
-def _find_blocking(*, degraded: bool) -> list[str]:
+def _find_blocking_problems(*, degraded: bool) -> list[str]:
     """Return why the server is not ready. If `degraded` is set, only the node and the web interface must respond."""
-    fatal = {host.NOT_LISTENING, host.PartProblem("node", "down"), host.PartProblem("interface", "down")}
+    fatal = {host.NOT_LISTENING, host.ComponentProblem("node", "down"), host.ComponentProblem("interface", "down")}
     return [str(problem) for problem in host.probe_server() if not degraded or problem in fatal]
 
 

@@ -13,7 +13,7 @@ ROOT = server_layout.ROOT
 """The directory with the releases, relative to the home directory."""
 NODE_UNIT = "unibus-membershipd.service"
 SERVER_UNIT = "unibus-server.service"
-SERVER_PARTS = ("node", "gateway", "ui", "backup")
+REPLACED_BY_SERVER = ("node", "gateway", "ui", "backup")
 """The kinds of service that the service `server` replaces."""
 DEFAULT_KEEP = 30  # nightly backups
 NODE_TARGET = "unibus-node.target"

@@ -9,7 +9,7 @@ from unibus._util.files import read_text
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.ops.systemd import settings, units
 from unibus.ops.systemd.installation import Installation
-from unibus.ops.systemd.units import SERVER_PARTS, Service
+from unibus.ops.systemd.units import REPLACED_BY_SERVER, Service
 
 _PUBLIC_BINDS = {"UNIBUS_HTTP_BIND": "0.0.0.0:8470", "UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the daemon's defaults
 
@@ -33,7 +33,7 @@ def plan_server(
     """
     absent = Service("", "")
     old = services.get("server", absent)
-    node, gateway, ui, job = (services.get(name, absent) for name in SERVER_PARTS)
+    node, gateway, ui, job = (services.get(name, absent) for name in REPLACED_BY_SERVER)
     if not (domain or url):
         domain = old.domain or ui.domain
         url = old.option("url")
@@ -64,7 +64,7 @@ def plan_server(
 def check_settings(installation: Installation) -> None:
     """Raise ConstraintError if an address of the separate services would stop working under the server."""
     path = installation.settings_path(Service("node", "node"))
-    if match := re.search(r"UNIBUS_TLS\w*(?==.)|--tls[a-z-]*", _read_active(path)):
+    if match := re.search(r"UNIBUS_TLS\w*(?==.)|--tls[a-z-]*", _read_without_comments(path)):
         raise ConstraintError(
             f"a whole server's node has no TLS of its own: keep the separate services, or remove {match[0]} from "
             f"{path}, after which each member must save the new address"
@@ -78,7 +78,7 @@ def check_settings(installation: Installation) -> None:
             f"{gateway.profile}.json in {installation.config_dir / 'profiles'} to gateway.json, and install it again"
         )
     path = installation.settings_path(gateway)
-    match = re.search(r"--(host|port|tls[a-z-]*)\b", _read_active(path))
+    match = re.search(r"--(host|port|tls[a-z-]*)\b", _read_without_comments(path))
     if match and not gateway.domain:
         raise ConstraintError(
             f"a whole server's gateway listens only on 127.0.0.1:{units.KINDS['gateway'].port}: remove {match[0]} from "
@@ -98,5 +98,5 @@ def keep_public_binds(text: str) -> str:
     return text
 
 
-def _read_active(path: Path) -> str:
+def _read_without_comments(path: Path) -> str:
     return re.sub(r"(?m)^\s*[#;].*", "", read_text(path))

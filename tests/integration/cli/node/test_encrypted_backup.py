@@ -191,7 +191,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServiceManager:
     return ServiceManager(tmp_path, print)
 
 
-def write_night(admin: CliUser, files: dict[str, bytes] | None = None) -> None:
+def write_backup(admin: CliUser, files: dict[str, bytes] | None = None) -> None:
     """Write a node's two nightly files into the admin's directory, with `files` added to its state or replaced."""
     (backup,) = admin.run_json("backup", BUS.format(NIGHT), "--encrypt-to=age.pub")
     profile = {"version": 1, "url": "http://a", "identity": str(admin.home.parent / "config/unibus/host.nk")}
@@ -208,7 +208,7 @@ def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: 
             os.set_inheritable(descriptor := process.stdout.fileno(), True)
             return restore_services(manager, admin.home, Path(f"/dev/fd/{descriptor}"), yes=True)
 
-    write_night(admin)
+    write_backup(admin)
     for wrong in "false", "age-keygen":
         with pytest.raises(UnibusError, match="cannot decrypt") as error:
             restore(wrong)
@@ -217,7 +217,7 @@ def test_restore_of_services_reads_the_key_from_a_pipe(admin: CliUser, manager: 
 
 
 def test_restore_of_services_refuses_replaced_files(admin: CliUser, manager: ServiceManager) -> None:
-    write_night(admin, {"config/profiles/host.json": b'{"version": 1, "bus": "another"}'})
+    write_backup(admin, {"config/profiles/host.json": b'{"version": 1, "bus": "another"}'})
     for problem in "not the bus of these services", "a restore replaces nothing":
         with pytest.raises(UnibusError, match=problem):
             restore_services(manager, admin.home, admin.home / "age.key", yes=True)
@@ -232,7 +232,7 @@ def test_restore_of_services_shows_the_signed_date_and_invite_links(
     admin: CliUser, manager: ServiceManager, capsys: pytest.CaptureFixture[str]
 ) -> None:
     identity, pairings = "config/host.nk.state.hosted/a.nk", b'{"version": 1, "handle": "gran", "invited": true}'
-    write_night(admin, {identity: b"", f"{identity}.state.ui-browsers": pairings})
+    write_backup(admin, {identity: b"", f"{identity}.state.ui-browsers": pairings})
     restore_services(manager, admin.home, admin.home / "age.key", yes=True)
     output = capsys.readouterr()
     assert re.search(r"backed up (?!2020)\d{4}-.* by ada", output.out)
@@ -248,7 +248,7 @@ def test_repeated_restore_of_services_keeps_revocations(admin: CliUser, manager:
         code, _ = Pairings(old).add(name)
         assert Pairings(old).redeem(code)
     paths = [file.beside(old.state_path) for file in (ProfileFile.GATEWAY_TOKENS, ProfileFile.UI_BROWSERS)]
-    write_night(admin, {f"config/{path.name}": path.read_bytes() for path in paths})
+    write_backup(admin, {f"config/{path.name}": path.read_bytes() for path in paths})
 
     restore_services(manager, admin.home, admin.home / "age.key", yes=True)
     new = load_profile("host")
@@ -264,7 +264,7 @@ def test_restore_of_services_warns_of_an_external_nats_server(
     admin: CliUser, manager: ServiceManager, capsys: pytest.CaptureFixture[str]
 ) -> None:
     settings = manager.settings_path(Service("node", "node")).name
-    write_night(admin, {f"config/{settings}": b"UNIBUS_NATS_URL=tls://nats.example:4222\n"})
+    write_backup(admin, {f"config/{settings}": b"UNIBUS_NATS_URL=tls://nats.example:4222\n"})
     restore_services(manager, admin.home, admin.home / "age.key", yes=True)
     assert "until your external nats-server is restored" in capsys.readouterr().err
 
@@ -306,7 +306,7 @@ def test_nights_that_keep_failing_do_not_pile_up(admin: CliUser, tmp_path: Path)
     unfinished.touch()
     job = nightly.Job(directory, [str(admin.home / "age.pub")], keep=3, scratch=tmp_path)
     with mock.patch.dict(os.environ, admin.environment, clear=True), pytest.raises(UnibusError, match="is damaged"):
-        asyncio.run(nightly.write_night(job, tmp_path / "data", fail_to_pack, unibus.connect, print))
+        asyncio.run(nightly.write_backup(job, tmp_path / "data", fail_to_pack, unibus.connect, print))
     kept = list_times(directory, BUS)
     assert len(kept) == job.keep + 1
     assert times[0] in kept

@@ -102,7 +102,7 @@ class SignatureInvalidError(AccessError):
 
 
 class SignatureStaleError(AccessError, UnavailableError):
-    """The signature's `created` time is too far from the server's clock, in either direction.
+    """The signature's `created` time is too far from the node's clock, in either direction.
 
     It counts as an outage, because a clock is often wrong only until it is synchronized after a boot.
     """
@@ -278,14 +278,14 @@ class TlsDowngradedError(VerificationError):
 
 
 class LogRolledBackError(VerificationError):
-    """The server returned a shorter log than this client has already verified."""
+    """The node returned a shorter log than this client has already verified."""
 
     code = "log-rolled-back"
     title = "Log Rolled Back"
 
 
 class RoomMissingError(VerificationError):
-    """The server no longer serves a room that this client has seen.
+    """The node no longer serves a room that this client has seen.
 
     The room is being hidden or was lost in a restore. Removal cannot cause this: former members can still read the log
     up to their removal.
@@ -296,13 +296,13 @@ class RoomMissingError(VerificationError):
 
 
 class LogForkedError(VerificationError):
-    """The server returned a log that diverges from the one this client has already verified."""
+    """The node returned a log that diverges from the one this client has already verified."""
 
     code = "log-forked"
     title = "Log Forked"
 
 
-# A single sender can cause the three errors above. These are raised if the server's own logs show the fault.
+# A single sender can cause the three errors above. These are raised if the node's own logs show the fault.
 
 
 class ShortenedLogError(LogRolledBackError, RollbackError):
@@ -318,14 +318,14 @@ class LostRoomError(RoomMissingError, RollbackError):
 
 
 class LogInvalidError(VerificationError):
-    """The server returned a record that does not verify or violates the log's rules."""
+    """The node returned a record that does not verify or violates the log's rules."""
 
     code = "log-invalid"
     title = "Invalid Log"
 
 
 class SealedKeyMissingError(VerificationError):
-    """The server withholds a room key that was sealed to this identity."""
+    """The node withholds a room key that was sealed to this identity."""
 
     code = "sealed-key-missing"
     title = "Sealed Key Missing"
@@ -360,14 +360,14 @@ class FrameInvalidError(VerificationError):
 
 
 class DeviceUnknownError(FrameInvalidError):
-    """A frame's signer is not in the directory: the frame is forged, or the server hides a new device."""
+    """A frame's signer is not in the directory: the frame is forged, or the node hides a new device."""
 
     code = "device-unknown"
     title = "Unknown Device"
 
 
 class EpochHiddenError(VerificationError):
-    """A frame uses an epoch that is missing from the server's log. The server may be hiding a removal."""
+    """A frame uses an epoch that is missing from the node's log. The node may be hiding a removal."""
 
     code = "epoch-hidden"
     title = "Hidden Epoch"
@@ -434,7 +434,7 @@ class BackupInvalidError(UnibusError):
 
 
 class UnreachableError(UnavailableError):
-    """The daemon cannot be reached or did not respond."""
+    """The node cannot be reached or did not respond."""
 
     code = "unreachable"
     title = "Node Unreachable"
@@ -484,7 +484,7 @@ _BY_STATUS: Mapping[int, tuple[type[UnibusError], ...]] = {
 }
 _STATUSES = {error.code: status for status, errors in _BY_STATUS.items() for error in errors}
 BY_CODE = {error.code: error for errors in _BY_STATUS.values() for error in errors}
-"""The errors that cross the wire. A server cannot make the client raise any other class by naming its code."""
+"""The errors that cross the wire. A node cannot make the client raise any other class by naming its code."""
 
 
 def http_status(error: UnibusError | type[UnibusError]) -> int:

@@ -45,7 +45,7 @@ class UnibusError(Exception):
     Attributes:
         code: A stable identifier of the cause, such as `not-found`.
         title: A short summary of the cause, such as `Not Found`.
-        extra: Details for logs. They may come from the server, and their keys are not stable.
+        extra: Details for logs. They may come from the node, and their keys are not stable.
     """
 
     code: ClassVar[str] = "internal"
@@ -147,7 +147,7 @@ class UnavailableError(UnibusError):
 
     @property
     def retry_after(self) -> float | None:
-        """The seconds that the server asked to wait, at most a day, or None if it did not say."""
+        """The seconds that the node asked to wait, at most a day, or None if it did not say."""
         seconds = self.extra.get("retry_after")
         return float(min(seconds, 86_400)) if isinstance(seconds, int | float) and seconds >= 0 else None
 
@@ -160,7 +160,7 @@ class RateLimitedError(UnavailableError):
 
 
 class VerificationError(UnibusError):
-    """The server or a sender is faulty or malicious. Do not retry: stop, keep the logs and investigate."""
+    """The node or a sender is faulty or malicious. Do not retry: stop, keep the logs and investigate."""
 
     code = "verification-failed"
     title = "Verification Failed"
@@ -174,7 +174,7 @@ class CertificateRejectedError(VerificationError):
 
 
 class RollbackError(VerificationError):
-    """The server's logs lack records that this device has verified, so removed members may have access again.
+    """The node's logs lack records that this device has verified, so removed members may have access again.
 
     If the operator confirms that a backup was restored, run `unibus rollback accept` and retry.
     """

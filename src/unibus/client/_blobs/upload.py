@@ -24,7 +24,7 @@ STALL_TIMEOUT = 60.0
 MAX_DATA_LOSSES = 3
 """How often the node may lose acknowledged data. Without a limit it could make an upload run forever."""
 PART_SECONDS = 330.0
-"""The daemon's own timeout for a part, plus time for a slow disk to sync it."""
+"""The node's own timeout for a part, plus time for a slow disk to sync it."""
 PART_TIMEOUT = aiohttp.ClientTimeout(total=PART_SECONDS, sock_connect=10.0)
 SLICE_SIZE = MAX_REQUEST_BYTES
 """Bytes per request after a proxy has rejected a whole part."""

@@ -1,4 +1,4 @@
-"""The client of the daemon's HTTP API: sends signed requests and converts problem details to exceptions.
+"""The client of the node's HTTP API: sends signed requests and converts problem details to exceptions.
 
 Every call is idempotent (a node responds to a duplicate record as it did the first time), so after a transient failure
 it is signed again and retried, on any node, until the timeout. Two calls are pinned to one node: creating a bus,

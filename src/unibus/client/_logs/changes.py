@@ -221,7 +221,7 @@ class LogWriter:
                 signer = replace(signer, identity=self.recovery_identity(recovery_code))
             if (change := body()) is None:
                 return None
-            # Fail locally, because the daemon would write the refused record to its audit log.
+            # Fail locally, because the node would write the refused record to its audit log.
             check_signer_rank(self._replica.directory, signer.identity.device, change)
             return signer.sign_directory_record(self._replica.directory, change)
 

@@ -5,7 +5,7 @@ Trust rules:
 1. Logs only grow. A log that is shorter on every node raises `LogRolledBackError`; one that differs from a verified
    head raises `LogForkedError`. A known room that disappears raises `RoomMissingError`, because even a former member
    may read the log up to their departure.
-2. Each record's signature, position and permissions are checked by the same code as in the daemon (`LogInvalidError`).
+2. Each record's signature, position and permissions are checked by the same code as in the node (`LogInvalidError`).
 3. Records are applied whole and in order, up to the first invalid one.
 4. Verified heads are saved in the `TrustStore` before the caller acts on them.
 5. A revoked device cannot extend a room's log by naming a directory head from before the revocation. Its last honest
@@ -161,7 +161,7 @@ class LogReplica:
     def recent(self) -> float:
         """The `since` argument that lets a call reuse a sync from the last `max_age` seconds.
 
-        Signing on a slightly outdated log is safe, because the daemon rejects a record that misses a removal.
+        Signing on a slightly outdated log is safe, because the node rejects a record that misses a removal.
         """
         return time.monotonic() - self.max_age
 

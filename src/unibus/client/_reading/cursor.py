@@ -26,7 +26,7 @@ class RewindRange(NamedTuple):
 
 
 class DeliveryReply(NamedTuple):
-    """The daemon's reply to a delivery request.
+    """The node's reply to a delivery request.
 
     Attributes:
         start: The sequence after which the delivery starts.

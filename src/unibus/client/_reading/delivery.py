@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER, Numbering
 
-IDLE_HEARTBEAT_INTERVAL = 2.0  # seconds; must match the daemon's consumer configuration
+IDLE_HEARTBEAT_INTERVAL = 2.0  # seconds; must match the node's consumer configuration
 IDLE_TIMEOUT = 2.5 * IDLE_HEARTBEAT_INTERVAL
 _ACK_SUBJECT = re.compile(
     r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})"

@@ -450,7 +450,7 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
 
     Raises:
         VerificationError: The reply is malformed.
-        UnibusError: The daemon rejected the request.
+        UnibusError: The node rejected the request.
     """
     try:
         reply = parse_reply(data)

@@ -1,4 +1,4 @@
-"""Creates a bus: the first admin signs its first record, with a token that only the daemon's operator can read."""
+"""Creates a bus: the first admin signs its first record, with a token that only the node's operator can read."""
 
 import secrets
 import ssl
@@ -27,12 +27,12 @@ async def create_bus(
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
-    """Initialize a bus on a new daemon, and return its id.
+    """Initialize a bus on a new node, and return its id.
 
     Args:
-        url: The daemon's URL. If there are several, the first must be the node that issued `token`.
+        url: The node's URL. If there are several, the first must be the node that issued `token`.
         identity: The first admin's identity.
-        token: The content of `bootstrap-token` in the daemon's data directory.
+        token: The content of `bootstrap-token` in the node's data directory.
         handle: The first admin's handle.
         state: The state file in which to pin the bus id.
         timeout: Seconds per request, including retries.

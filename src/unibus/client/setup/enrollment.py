@@ -87,7 +87,7 @@ async def init_profile(
     The profile becomes current if it is the first, or if it uses the default identity file.
 
     Args:
-        token: The content of `bootstrap-token` in the daemon's data directory.
+        token: The content of `bootstrap-token` in the node's data directory.
         handle: The first admin's handle.
         name: The profile's name. A named profile gets its own identity file, unless `settings` names one.
         timeout: Seconds per request, including retries.

@@ -126,7 +126,7 @@ class LazyGroup(click.Group):
     envvar="UNIBUS_URL",
     show_envvar=True,
     show_default="from the profile, or http://127.0.0.1:8470",
-    help="The daemon's HTTP address. For a cluster, a comma-separated list.",
+    help="The node's HTTP address. For a cluster, a comma-separated list.",
 )
 @click.option(
     "--identity",

@@ -32,9 +32,9 @@ def command() -> None:
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @pass_cli
 def accept(cli: CliContext, *, yes: bool) -> None:
-    """Show what the server has lost, and trust it again if you confirm.
+    """Show what the node has lost, and trust it again if you confirm.
 
-    A malicious server can fake a restore to undo a removal, so first ask the operator over another channel. Run this
+    A malicious node can fake a restore to undo a removal, so first ask the operator over another channel. Run this
     command once on each machine. Running programs continue without a restart.
 
     Each restored room that you can write to gets a new key, unless the key would go to someone whom the command lists

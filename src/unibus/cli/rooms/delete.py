@@ -36,7 +36,7 @@ def command(cli: CliContext, room: str, positions: tuple[str, ...], *, whole_fra
 
     `unibus tail ROOM --positions` shows positions. If any POSITION is wrong, nothing is deleted.
 
-    Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The server erases a frame once
+    Messages that were sent together share a frame: 17.0 and 17.1 are both in frame 17. The node erases a frame once
     all its messages are deleted. Earlier backups and members' own copies remain, so change a secret that has leaked.
     """
     wanted = list(dict.fromkeys(map(unibus.Position.parse, positions)))

@@ -394,9 +394,9 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> Non
     Each call replaces both limits, so a limit that you omit is removed. Without options, everything is retained. Files
     do not count towards --size.
 
-    With an age limit, an honest server stops serving older messages and files within about a minute (ten minutes on a
+    With an age limit, an honest node stops serving older messages and files within about a minute (ten minutes on a
     large bus), and leaves them out of later backups. Someone who steals a device later cannot fetch the expired
-    messages and files. An age limit is not forward secrecy: no key is destroyed. Ciphertext can remain on the server's
+    messages and files. An age limit is not forward secrecy: no key is destroyed. Ciphertext can remain on the node's
     disk, in earlier backups, or with anyone who recorded it, and any member's identity decrypts that ciphertext.
     """
     seconds = None if age is None else parse_duration(age)

@@ -27,12 +27,12 @@ def read_bootstrap_token(path: Path) -> str:
         reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
         raise KeyStoreError(
             f"cannot read the bootstrap token {path}: {reason}; "
-            "run this where the daemon was started, or point --token-file at the token in its data directory"
+            "run this where the node was started, or point --token-file at the token in its data directory"
         ) from error
     if not token:
         raise KeyStoreError(
             f"the bootstrap token in {path} is empty: "
-            "point --token-file at bootstrap-token in the daemon's data directory"
+            "point --token-file at bootstrap-token in the node's data directory"
         )
     return token
 
@@ -61,7 +61,7 @@ def _diagnose_missing_token(cli: CliContext) -> None:
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
     default=lambda: Path("local_files") / "bootstrap-token",
     show_default="local_files/bootstrap-token",
-    help="Bootstrap token file from the daemon's data directory, or - for standard input.",
+    help="Bootstrap token file from the node's data directory, or - for standard input.",
 )
 @pass_cli
 def command(cli: CliContext, handle: str, token_file: Path) -> None:

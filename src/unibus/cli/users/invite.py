@@ -69,9 +69,7 @@ role_option = click.option(
 
 def address_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the options that set the bus's address and CA in an invite."""
-    at = click.option(
-        "--public-url", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]"
-    )
+    at = click.option("--public-url", "url", metavar="URL", help="Node address to put in the invite.  [default: --url]")
     ca = click.option(
         "--no-ca", is_flag=True, help="Omit your CA, because the --public-url address has a public certificate."
     )

@@ -66,7 +66,7 @@ def list_users(cli: CliContext) -> None:
     """List all users.
 
     After `unibus user lock`, a user's key counts as exposed until the user returns with their recovery code or a kept
-    device. Meanwhile, only the server keeps a thief from reading what is sent to the user's rooms.
+    device. Meanwhile, only the node keeps a thief from reading what is sent to the user's rooms.
 
     A hosted user's keys are on a web host, which can read their rooms.
     """
@@ -156,7 +156,7 @@ def lock(cli: CliContext, handle: str, keep: tuple[str, ...], recovery_file: Pat
     """Permanently revoke another user's devices (admins only).
 
     The user keeps their handle and rooms, and returns with their recovery code or a kept device. Nobody else can
-    replace the user's key. Until the user returns, only the server keeps a thief from reading their rooms.
+    replace the user's key. Until the user returns, only the node keeps a thief from reading their rooms.
     """
     locked = run_with_code(
         cli, recovery_file, lambda client, code: client.devices.lock(handle, keep=keep, recovery_code=code)

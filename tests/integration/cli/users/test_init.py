@@ -86,7 +86,7 @@ def test_rejects_invalid_token(fresh_daemon: RunningBus, tmp_path: Path) -> None
     assert eve.run_error("init", "eve", "--token-file", "-").startswith("the bootstrap token in - is empty: ")
     assert eve.run_error("init", "eve") == (
         "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory; "
-        "run this where the daemon was started, or point --token-file at the token in its data directory"
+        "run this where the node was started, or point --token-file at the token in its data directory"
     )
     eve.write("token", b"\xff\xfe")
     assert eve.run_error("init", "eve", "--token-file", "token").startswith("cannot read the bootstrap token token: ")

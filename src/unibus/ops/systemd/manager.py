@@ -226,7 +226,7 @@ class ServiceManager(Installation):
     def _plan_site_removal(self) -> list[str]:
         """Return root's commands that remove the Caddy sites of uninstalled services.
 
-        If no site of unibus remains, the commands also remove the limits and the restart policy that unibus added.
+        If none of our sites remains, the commands also remove our limits and our restart policy.
         """
         sites = {kind: path for kind in KINDS if (path := caddy.site_path(Service(kind, kind))).exists()}
         # A site without a staged copy belongs to another user.

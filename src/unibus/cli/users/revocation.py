@@ -109,7 +109,7 @@ def format_rooms(result: "Revocation", *, of_devices: bool = False) -> list[str]
 
 
 def format_changes(result: "Revocation") -> list[str]:
-    """Return the changes to review, grouped by room, with the commands that undo each change below it."""
+    """Return the changes to review, grouped by room. Each change is followed by the commands that undo it."""
     lines = []
     for (room_id, name), changes in groupby(result.changes, lambda change: (change.room_id, change.room)):
         lines += ["", sanitize(f"room {name!r} ({room_id})") if room_id else "users and devices"]

@@ -255,7 +255,7 @@ def _has_bus(installation: Installation) -> bool:
 
 
 def _list_leftovers(installation: Installation) -> list[Path]:
-    """Return the pairing files of a server that was started on a new volume, and is still waiting for its first run.
+    """Return the pairing files that a server left on a new volume while it was waiting for its first run.
 
     Such a file holds only the server's push key, so a restore may delete it.
     """

@@ -20,13 +20,12 @@ def test_recovery_code_replaces_a_stolen_laptop(bus: RunningBus, alice: CliUser,
         tail.wait_for_output("before the theft")
         recovered = succeed(new_laptop, "recovery", "use", "--url", bus.url, "--recovery-file", str(tmp_path / "code"))
         assert "you are alice again" in recovered.out
-        [room] = new_laptop.run_json("room", "show", "diary")
-        assert room["epoch"] == 2  # the room has a new key, which the thief lacks
-
         new_laptop.run_ok("send", "diary", "after the theft")
         overheard = tail.finish()
 
-    assert overheard.status == 1
     assert "after the theft" not in overheard.out
+    assert overheard.status == 1
     assert "revoked" in fail(thief, "send", "diary", "it is me, alice")
     assert history(new_laptop, "diary") == ["before the theft", "after the theft"]
+    [room] = new_laptop.run_json("room", "show", "diary")
+    assert room["epoch"] == 2  # the room has a new key, which the thief lacks

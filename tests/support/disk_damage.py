@@ -24,3 +24,10 @@ def flip_bit(path: Path, after: bytes = b".msg.", occurrence: int = 0) -> None:
     offset += 250
     with path.open("r+b") as file:
         os.pwrite(file.fileno(), bytes([data[offset] ^ 1]), offset)
+
+
+def extend_last_blocks(data_dir: Path) -> None:
+    """Append zeros to the last block of every stream and Raft log, as a power cut during a write can."""
+    for directory in (data_dir / "nats").rglob("msgs"):
+        with max(directory.glob("*.blk"), key=lambda path: int(path.stem)).open("ab") as block:
+            block.write(bytes(4096))

@@ -16,6 +16,7 @@ from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.route_log import RouteLog
+from unibus.server.broker.process.stale_index import remove_stale_indexes
 from unibus.server.broker.process.write_errors import wait_for_write_error
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
@@ -58,6 +59,7 @@ class EmbeddedNats:
         await binary.check_version(self._binary)
         options = self._options
         self._reserve_ports()
+        await asyncio.to_thread(remove_stale_indexes, options.store_dir)
         path = options.run_dir / "nats-server.conf"
         try:
             max_store = options.max_store

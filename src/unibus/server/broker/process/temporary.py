@@ -21,6 +21,7 @@ from unibus.server.broker.process import binary
 from unibus.server.broker.process.config import dump_config
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
+from unibus.server.broker.process.stale_index import remove_stale_indexes
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import snapshot
@@ -76,6 +77,7 @@ async def temporary_nats(options: BrokerOptions, run_dir: Path) -> AsyncIterator
     """
     executable = binary.find(options.binary)
     await binary.check_version(executable)
+    await asyncio.to_thread(remove_stale_indexes, options.store_dir)
     keys = BrokerKeys.generate(os.urandom)
     await asyncio.to_thread(run_dir.mkdir, mode=0o700)
     config = run_dir / "private.conf"

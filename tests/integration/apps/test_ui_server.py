@@ -6,7 +6,7 @@ import ssl
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,15 +22,17 @@ from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones, subscrib
 from tests.support.polling import eventually
 from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import call, wait_phase
-from unibus import Profile, connect
+from unibus import Alert, Profile, connect
 from unibus._errors import UnreachableError
 from unibus._facade import create_bus, new_identity, read_token, redeem_token
 from unibus._machine.profile_files import list_for_backup
 from unibus._machine.server_layout import PORTS_VARIABLE, ServerLayout
 from unibus.admin import new_recovery_code
 from unibus.apps._setup_link import LINK_LIFETIME, renew_link
+from unibus.apps._sources.checks import build_own_ping
 from unibus.apps._sources.tokens import open_tokens
 from unibus.apps.pager.phones.pairing import Pairings
+from unibus.apps.pager.self_test.verdict import NOT_DELIVERING
 from unibus.apps.ui.public.access import COOKIE
 from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import Audience, audience_of
@@ -175,6 +177,36 @@ async def test_hostile_node_cannot_hand_over_its_own_bus(tmp_path: Path) -> None
             await node_admin.admin.add_user("owner", load_identity(server.profile.identity).card(), "admin")
         for _ in range(2):
             assert "did not create" in (await enter(ui, "first-run/start", link, handle="owner"))[1]["message"]
+
+
+async def test_self_test_watches_a_new_gateway_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only probe runs before the gateway is set up, and then the gateway misses a heartbeat."""
+
+    async def is_overdue() -> bool:
+        return bool((await wait_phase(owner, "ready"))["waiting"])
+
+    monkeypatch.setattr("unibus.apps.pager.self_test.probes.INTERVAL", 3600)
+    monkeypatch.setattr("unibus.apps.pager.self_test.probes.RETRY_INTERVAL", 3600)
+    monkeypatch.setattr("unibus.apps.pager.changes.MAX_INTERVAL", 0.5)
+    monkeypatch.setattr("unibus.apps.pager.rules.reminders.OVERDUE_GRACE", 0)
+    async with run_server(tmp_path) as server, run_push_service(tmp_path) as service:
+        monkeypatch.setattr("aiohttp.connector._SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=service.ca))
+        async with server.serve(service.url) as ui:
+            link = server.link()
+            code = (await enter(ui, "first-run/start", link, handle="ada"))[1]["code"]
+            owner = (await enter(ui, "first-run/finish", link, code=code, retyped=code))[2]
+            phone = await subscribe(owner, service)
+            async with connect(profile=load_profile("gateway")) as gateway:
+                room = await gateway.room("gateway-heartbeat")
+                await room.send(replace(build_own_ping(), expect=1))
+                await eventually(is_overdue)
+                await room.send(Alert("A false page would come first.", title="marker"))
+            assert (await phone.receive())["title"] == "marker"
+
+            monkeypatch.setattr("unibus.apps.pager.self_test.verdict.MAX_HEARTBEAT_AGE", 0)
+            monkeypatch.setattr("unibus.apps.pager.system.status.MAX_SILENT_OUTAGE", 0)
+            page = await phone.receive()
+            assert (page["title"], page["requireInteraction"]) == (NOT_DELIVERING.title, True)
 
 
 @dataclass

@@ -36,18 +36,22 @@ class ServerProbes:
 
     Attributes:
         evidence: The latest results, or None before the first.
-        watches_gateway: Whether the server had a gateway at the latest probe.
         check_rooms: The ids of the rooms in which the gateway watches a source's check.
         lost_rooms: By room id, why the gateway cannot use a room, as of when it could last use the bus.
     """
 
     def __init__(self, origin: str, layout: ServerLayout) -> None:
         self.evidence: ServerEvidence | None = None
-        self.watches_gateway = False
         self.check_rooms: set[str] = set()
         self.lost_rooms: dict[str, str] = {}
         self._origin = origin
         self._layout = layout
+        self._had_gateway = False  # at the latest probe
+
+    @property
+    def watches_gateway(self) -> bool:
+        """Whether the server has a gateway. A new gateway counts at once, so its heartbeat never pages by itself."""
+        return self._had_gateway or has_gateway()
 
     async def run(self, on_result: Callable[[], None]) -> None:
         """Probe until cancelled."""
@@ -70,8 +74,8 @@ class ServerProbes:
             await asyncio.sleep(RETRY_INTERVAL if failure or self.lost_rooms else INTERVAL)
 
     def _read_gateway_files(self) -> None:
-        self.watches_gateway = has_gateway()
-        if not self.watches_gateway:
+        self._had_gateway = has_gateway()
+        if not self._had_gateway:
             return
         with suppress(UnibusError):  # the gateway fails on the same file, and that is reported
             profile = profiles.load_profile(GATEWAY_NAME)

@@ -66,7 +66,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 def problems(user: CliUser, status: int = 0) -> dict[str, str]:
     """Return the warnings and failures of `unibus doctor`."""
     result = user.run("--json", "doctor")
-    assert (result.status, len(result.json)) == (status, 10), result
+    assert (result.status, len(result.json)) == (status, 11), result
     rows = (row for row in result.json if row["check"] != "recovery")  # it does not depend on the network
     return {row["check"]: row["detail"] for row in rows if row["status"] in {"warn", "fail"}}
 

@@ -34,9 +34,11 @@ from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, 
 from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
+from unibus.model.sizes import format_size
 
-CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket")
+CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket", "storage")
 TIMEOUT = 5.0
+LARGE_STORE_BYTES = 2 * 10**9  # a slow disk takes almost a minute to read this much
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
     "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
@@ -84,7 +86,9 @@ async def _run_checks(
         try:
             view, bus = await _authenticate(api, bus)
             if isinstance(health, BriefHealth):
-                yield _check_http(node, await api.get_health(node))  # replaces the earlier result
+                health = await api.get_health(node)
+                yield _check_http(node, health)  # replaces the earlier result
+            yield check_storage(health.broker.stored_bytes)
             replica = LogReplica(api, TrustStore(), bus, identity.device)
             directory = await replica.sync_directory()
             state_check = await _check_state(api, state, bus, identity.device)
@@ -153,6 +157,22 @@ def check_clock(node_time: float | None, now: float) -> Check:
         return Check("clock", "ok", f"within {max(skew, 1):.0f} s of the node")
     detail = f"{skew:.0f} s {'ahead of' if now > node_time else 'behind'} the node, and the limit is {MAX_CLOCK_SKEW} s"
     return Check("clock", "fail" if skew > MAX_CLOCK_SKEW else "warn", f"{detail}; enable NTP on both machines")
+
+
+def check_storage(stored_bytes: int | None) -> Check:
+    """Warn if the bus stores so many messages that reading them can stall all senders."""
+    if stored_bytes is None:
+        return Check("storage", "skip", "the node does not report the size of its messages")
+    detail = f"the bus stores {format_size(stored_bytes)} of messages"
+    if stored_bytes <= LARGE_STORE_BYTES:
+        return Check("storage", "ok", detail)
+    return Check(
+        "storage",
+        "warn",
+        f"{detail}, so a crash or a read of old messages can stall every room; as an admin, find the largest room "
+        "with unibus room list --all, and give that room an age limit (unibus room retention ROOM --age 12h) "
+        "or a separate bus (docs/how-to/second-bus.md)",
+    )
 
 
 async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusView, str]:

@@ -1,18 +1,21 @@
-"""`unibus doctor` fails where the state file would make other commands fail."""
+"""`unibus doctor` fails where the state file would make other commands fail, and warns of a large store."""
 
 import asyncio
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
+from tests.support.polling import wait_until
 from unibus._util.version import full_version
 from unibus.client._config.identity_file import state_path
 from unibus.client._state.trust_store import TrustStore
+from unibus.client.setup.doctor import check_storage
 from unibus.crypto.heads import Head
 from unibus.model.records import DIRECTORY, room_log
 
@@ -97,3 +100,27 @@ def test_profile_of_another_bus_is_detected(add_user: UserFactory) -> None:
     path = user.identity.parent / "profiles" / "default.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"bus": "A" * 43}))
     assert f"not {'A' * 43}" in failures(user.run("--json", "doctor").out)["identity"]
+
+
+def test_large_store_is_only_a_warning(ada: CliUser, room: str) -> None:
+    def run_doctor() -> dict[str, str]:
+        """Return the result for storage, with a threshold of 100 kB."""
+        program = (
+            "from unibus.client.setup import doctor; doctor.LARGE_STORE_BYTES = 100_000; "
+            "from unibus.cli.start import command; command()"
+        )
+        rows = python.run_ok("-c", program, "--json", "doctor").splitlines()
+        return next(row for row in map(json.loads, rows) if row["check"] == "storage")
+
+    python = CliUser(ada.home, ada.environment["UNIBUS_URL"], program=Path(sys.executable))
+    assert run_doctor()["status"] == "ok"
+    ada.run_ok("send", room, os.urandom(50_000).hex())
+    wait_until(lambda: run_doctor()["status"] == "warn", run_doctor)
+    for advice in ("unibus room list --all", "age limit", "separate bus"):
+        assert advice in run_doctor()["detail"]
+    ada.run_ok("health")
+
+
+@pytest.mark.parametrize(("size", "status"), [(None, "skip"), (0, "ok"), (2 * 10**9, "ok"), (2 * 10**9 + 1, "warn")])
+def test_store_is_large_above_two_gigabytes(size: int | None, status: str) -> None:
+    assert check_storage(size).status == status

@@ -13,6 +13,7 @@ from unibus.errors import (
     AccessError,
     ConstraintError,
     ForbiddenError,
+    FrameMissingError,
     InvalidInputError,
     LimitReachedError,
     NotFoundError,
@@ -370,6 +371,13 @@ class EpochHiddenError(VerificationError):
 
     code = "epoch-hidden"
     title = "Hidden Epoch"
+
+
+class FramesExpiredError(FrameMissingError):
+    """A durable reader fell so far behind that the room's age or size limit may have removed unread messages."""
+
+    code = "frames-expired"
+    title = "Frames Expired"
 
 
 class FrameReplayedError(VerificationError):

@@ -320,7 +320,8 @@ class Room:
                 applies only to its first use. A message counts as processed when the next one is requested, so after
                 a crash, an exception or a `break`, the latest messages are delivered again.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
-            on_rejected: Called for each invalid frame and each gap. The default logs a warning.
+            on_rejected: Called for each invalid frame and each gap. With `durable`, it is also called if the room's age
+                or size limit may have removed unread messages. The default logs a warning.
             on_rollback: Called with the error if the node's logs were rolled back. Reading then waits for
                 `unibus rollback accept`. By default the error is raised.
 
@@ -362,8 +363,13 @@ class Room:
         follow: bool,
     ) -> AsyncGenerator[Iterable[Message], None]:
         """Yield each frame's messages, with a new reader after each rollback of the logs."""
+        from unibus.client._reading.losses import LossReporter
+
+        on_rejected = on_rejected or log_rejection
+        loss_reporter = None if cursor is None else LossReporter(self.id, cursor, on_rejected)
         while True:
-            with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
+            with self._open_reader(on_rejected, start, follow=follow) as reader:
+                reader.loss_reporter = loss_reporter
                 try:
                     async with aclosing(reader.batches()) as batches:
                         async for batch in batches:

@@ -26,6 +26,7 @@ from unibus.client._reading.cursor import RESTORED, DeliveryReply, Opening, Read
 from unibus.client._reading.decryptor import FRAME_ERRORS, DecryptedFrame, FrameDecryptor, check_publisher
 from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 from unibus.client._reading.inbox import Inbox
+from unibus.client._reading.losses import LossReporter
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import is_explained_by_retention
 from unibus.client.messages import (
@@ -53,6 +54,7 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.api.problem import from_error_reply
+from unibus.model.bodies import RoomRetention
 from unibus.model.numbering import MAX_NUMBER, Numbering
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
@@ -84,6 +86,8 @@ class RoomReader:
 
     skip_frame: Callable[[int, str, str, Sequence[bytes]], bool] | None = None
     """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to skip the frame."""
+    loss_reporter: LossReporter | None = None
+    """Set for a durable reader, which must also hear of the losses that the room's settings explain."""
 
     def __init__(
         self,
@@ -126,6 +130,10 @@ class RoomReader:
         """Where to resume after the frames that were returned so far, or None if reading has not begun."""
         return self._cursor.bookmark
 
+    @property
+    def _retention(self) -> RoomRetention:
+        return self._replica.rooms[self._room].retention
+
     def fail(self, error: UnibusError) -> None:
         """Make `batches` raise `error` after the frames that are already buffered."""
         self._failure = error
@@ -137,15 +145,18 @@ class RoomReader:
             async with aclosing(self._events()) as events:
                 async for event in events:
                     if isinstance(event, Opening):
-                        for sequence, cause in event.losses:
-                            self._report_loss(sequence, cause)
+                        self._report_opening(event)
                         if event.start is not None:
                             yield Batch(start=event.start)
                         continue
                     if self._cursor.is_beyond_range(event.sequence):
                         return
+                    if self.loss_reporter is not None:
+                        self.loss_reporter.check(event, self._cursor.checkpoint, self._retention)
                     if isinstance(event, DeliveredFrame):
                         yield Batch(messages=await self._process_with_retry(event))
+                    if self.loss_reporter is not None:
+                        await self.loss_reporter.record_processed(event, self._retention)
                     if self._cursor.step(event):
                         return
         finally:
@@ -257,6 +268,12 @@ class RoomReader:
         if is_first:
             self._validator.start(reply.start)
         return opening, DeliveryState(reply.start, reply.numbering)
+
+    def _report_opening(self, opening: Opening) -> None:
+        for sequence, cause in opening.losses:
+            self._report_loss(sequence, cause)
+        if self.loss_reporter is not None:
+            self.loss_reporter.start_delivery(self._cursor.checkpoint)
 
     def _report_loss(self, sequence: int, cause: str) -> None:
         message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
@@ -373,6 +390,8 @@ class RoomReader:
             self._reject(frame, sender, error)
             return None
         if content is None:
+            if self.loss_reporter is not None:
+                self.loss_reporter.report_unreadable(frame.sequence, self._cursor.checkpoint)
             self._validator.advance(frame.sequence, rejected=False)
             return None
         return DecryptedFrame(sender, envelope, content)
@@ -423,9 +442,14 @@ class RoomReader:
         await self._replica.sync_since(room_log(self._room), self._received_at)
         room = self._replica.rooms[self._room]
         missing = gap.frames - room.deletions.count_erased(sender, envelope, gap.frames)
-        if not missing or is_explained_by_retention(gap, room.retentions, self._clock()):
+        if not missing:
             return
         handle = self._replica.directory.handle_of(sender)
+        if is_explained_by_retention(gap, room.retentions, self._clock()):
+            # Without an earlier frame of the session, the gap may be older than the reader.
+            if self.loss_reporter is not None and gap.sent_at is not None:
+                self.loss_reporter.report_gap(frame.sequence, sender, handle, missing)
+            return
         error = FrameMissingError(f"{missing} of {handle}'s frames before this one were stored but not delivered")
         self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, error))
 

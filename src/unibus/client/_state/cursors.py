@@ -4,6 +4,7 @@ import asyncio
 import logging
 import re
 import threading
+import time
 from pathlib import Path
 from typing import Any, Self
 
@@ -27,7 +28,13 @@ log = logging.getLogger("unibus.client")
 
 
 class DurableCursor:
-    """An async context manager that locks a cursor. `bookmark` is after the last processed message, if any."""
+    """An async context manager that locks a cursor.
+
+    Attributes:
+        bookmark: After the last processed message, if any.
+        caught_up_at: When the reader last had nothing left to read or was told of a loss, in Unix seconds. For a new
+            cursor, and for one that an older release saved, it is when the cursor was opened.
+    """
 
     def __init__(self, state_path: Path | None, room: str, name: str) -> None:
         if not _NAME.fullmatch(name):
@@ -35,10 +42,12 @@ class DurableCursor:
         if state_path is None:
             raise InvalidInputError("a durable cursor is kept beside the state file: pass state= to connect()")
         self.bookmark: Bookmark | None = None
+        self.caught_up_at = time.time()
         self._name = name
         self._path = ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
         self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
+        self._saved_caught_up_at = 0.0
         self._loop = asyncio.get_running_loop()
         self._write_lock = threading.Lock()  # a write continues in its thread after a cancellation
         self._due_at: float | None = None
@@ -56,11 +65,16 @@ class DurableCursor:
         except OSError as error:
             raise KeyStoreError(f"cannot lock {self._path}: {describe_os_error(error)}") from error
         try:
-            self.bookmark = self._saved = _FORMAT.load(self._path, _parse_bookmark)
+            _FORMAT.load(self._path, self._restore)
         except UnibusError:
             await self._lock.release()
             raise
         return self
+
+    def _restore(self, members: dict[str, Any]) -> None:
+        self.bookmark = self._saved = _parse_bookmark(members)
+        if "caught_up_at" in members:
+            self.caught_up_at = self._saved_caught_up_at = float(members["caught_up_at"])
 
     async def __aexit__(self, *_: object) -> None:
         try:
@@ -84,6 +98,13 @@ class DurableCursor:
             if self._task is None or self._task.done():
                 self._task = self._loop.create_task(self._save_when_due(), name="save cursor")
 
+    async def mark_caught_up(self, now: float, save_interval: float) -> None:
+        """Record that nothing is left to read. That alone causes a write only every `save_interval` seconds."""
+        self.caught_up_at = now
+        if self.bookmark is not None and abs(now - self._saved_caught_up_at) >= save_interval:
+            self._saved = None  # makes the next save write the unchanged bookmark too
+            await self.advance(self.bookmark)
+
     async def _save_when_due(self) -> None:
         try:
             while self._due_at is not None:
@@ -104,9 +125,11 @@ class DurableCursor:
     def _write(self) -> None:
         with self._write_lock:
             bookmark = self.bookmark  # the event loop may advance it meanwhile
+            caught_up_at = self.caught_up_at
             if bookmark and bookmark != self._saved:
-                _FORMAT.save(self._path, bookmark._asdict())
+                _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at})
                 self._saved = bookmark
+                self._saved_caught_up_at = caught_up_at
 
 
 def _parse_bookmark(members: dict[str, Any]) -> Bookmark:

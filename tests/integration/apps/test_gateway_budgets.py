@@ -26,6 +26,7 @@ pytestmark = pytest.mark.changes_bus
 
 SMALL = Budget(messages=40_000, files=200_000)
 LONG_TEXT = "x" * 30_000  # fits once
+LOG_LINES = b"a line of a log\n" * 6000  # fits the budget for files once
 URGENT = {"Priority": "5"}
 
 
@@ -153,6 +154,48 @@ async def test_the_text_arrives_without_a_file_over_the_budget(source: Source, h
     assert (await upload("second", 100_000))["id"] == event["id"]
     assert len(await source.room.blobs()) == 1
     await wait_for_alert(source)
+
+
+async def test_a_bare_body_over_the_budget_is_refused_for_free(
+    source: Source, http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send_batch = partial(http.post, f"/{source.name}", data=LOG_LINES)
+    assert "attachment" in await (await send_batch()).json()
+    for _ in range(20):
+        response = await send_batch()
+        assert response.status == 429
+        assert "of files a day" in await response.text()
+    assert (await http.post(f"/{source.name}", data=LONG_TEXT)).status == 200
+    await wait_for_alert(source)
+
+    later = time.monotonic() + int(response.headers["Retry-After"])
+    monkeypatch.setattr(budgets, "time", SimpleNamespace(monotonic=lambda: later))
+    assert "attachment" in await (await send_batch()).json()
+    assert len([message for message in await source.messages() if message.source]) == 3
+
+
+async def test_a_bare_body_is_not_charged_if_its_message_is_refused(
+    source: Source, http: aiohttp.ClientSession
+) -> None:
+    await exhaust(partial(http.post, f"/{source.name}"))
+    assert await exhaust(partial(http.post, f"/{source.name}", data=LOG_LINES)) == 0
+    assert "attachment" in await (await http.post(f"/{source.name}", data=LOG_LINES, headers=URGENT)).json()
+
+
+async def test_every_other_alert_arrives_without_its_body(source: Source, http: aiohttp.ClientSession) -> None:
+    url = f"/{source.name}"
+    assert await exhaust(partial(http.post, url, data=LOG_LINES)) == 1
+    requests = [
+        partial(http.post, f"{url}/disk", data=LOG_LINES),
+        partial(http.post, url, data=b"\xff\xd8\xff" + LOG_LINES),
+        partial(http.post, url, data=LOG_LINES, headers={"Content-Type": "image/heic"}),
+    ]
+    for header in ("Title", "Message", "Priority", "Tags", "Filename", "X-Sequence-Id"):
+        requests.append(partial(http.post, url, data=LOG_LINES, headers={header: "3"}))
+    for request in requests:
+        response = await request()
+        assert response.status == 200, request
+        assert "the attached file was dropped" in (await response.json())["message"]
 
 
 async def test_the_text_arrives_if_a_file_cannot_be_buffered(

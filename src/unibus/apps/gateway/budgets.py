@@ -41,11 +41,17 @@ class Budgets:
         """Take `size` bytes from a bucket. If it has too few, alert the room and raise HTTPTooManyRequests."""
         delay = self._charge_or_delay(token, room_id, bucket, size)
         if delay:
+            kind: Bucket = "files" if bucket == "files" else "messages"
             reason = (
-                f"token {token.name!r} exceeds its budget of {format_size(token.effective_budget.messages)} of "
-                "messages a day: send less, or ask an administrator to raise the budget"
+                f"token {token.name!r} exceeds its budget of {format_size(daily_bytes(token, kind))} of "
+                f"{kind} a day: send less, or ask an administrator to raise the budget"
             )
             raise too_many_requests(reason, min(delay, REFILL_SECONDS))
+
+    def require(self, token: Token, room_id: str, bucket: Bucket, size: int) -> None:
+        """Take nothing. If a bucket has fewer than `size` bytes, alert the room and raise HTTPTooManyRequests."""
+        self.charge(token, room_id, bucket, size)
+        self.refund(token, bucket, size)
 
     def refund(self, token: Token, bucket: Bucket, size: int) -> None:
         """Return bytes that were not stored."""

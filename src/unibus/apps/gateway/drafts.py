@@ -21,13 +21,17 @@ _ESSENTIAL_HEADERS = {"title", "priority", "sequence-id", "click", EVENT_HEADER}
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """A file to attach, and the SHA-256 of its content. `problem` says why `file` is incomplete, if it is."""
+    """A file to attach, and the SHA-256 of its content.
+
+    `problem` says why `file` is incomplete, if it is. If the file `is_essential`, the message says nothing without it.
+    """
 
     name: str
     file: BinaryIO
     digest: str
     size: int
     problem: str | None = None
+    is_essential: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -163,6 +163,10 @@ class Publisher:
 
     def _fit_to_budget(self, token: Token, draft: Draft, attempt: _Attempt) -> Draft:
         """Return the form of a draft that its token has paid for. Retries are free, so an outage drains no budget."""
+        upload = draft.upload
+        if upload is not None and upload.is_essential and attempt.attachment is None:
+            # This comes first, so that a refused request costs nothing, however often it is retried.
+            self._budgets.require(token, draft.room_id, "files", upload.size + FILE_OVERHEAD)
         if attempt.charged_as is None:
             attempt.charged_as = self._charge(token, draft)
         return draft if attempt.charged_as == "whole" else shorten_draft(draft)

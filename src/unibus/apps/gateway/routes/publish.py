@@ -42,6 +42,7 @@ PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file
 MAX_RECEIPT_BYTES = 4096  # ntfy's command line reads no more
 _JSON = "application/json"
 _TEMPLATES = ("alertmanager", "grafana", "github", "uptime-kuma")
+_ALERT_OPTIONS = {"title", "message", "priority", "tags", "filename", "sequence_id"}
 _LATIN_1 = {"iso-8859-1", "latin1", "latin-1"}
 
 
@@ -106,6 +107,7 @@ class PublishRoutes:
         try:
             with self._access.reserve(request, token, FILE_LOAD), open_buffer() as file:
                 upload = await self._buffer_upload(request, name, head, file)
+                upload = replace(upload, is_essential=_is_only_content(head, request.content_type, options))
                 return await self._respond(request, token, topic, alert, upload)
         except OSError as error:
             raise StorageUnavailableError(f"cannot buffer the upload: {describe_os_error(error)}") from error
@@ -258,6 +260,15 @@ class PublishRoutes:
 
 def _upload_bytes(name: str, data: bytes) -> Upload:
     return Upload(name, io.BytesIO(data), hashlib.sha256(data).hexdigest(), len(data))
+
+
+def _is_only_content(head: bytes, content_type: str, options: Mapping[str, str]) -> bool:
+    """Return whether a request says nothing without its body, like a batch of log lines.
+
+    A picture does not count: a camera rarely retries, and that it sent anything is already an alert.
+    """
+    is_picture = guess_image_suffix(head) is not None or content_type.startswith("image/")
+    return not is_picture and _ALERT_OPTIONS.isdisjoint(options)
 
 
 def _decode_text(body: bytes, charset: str | None) -> str | None:

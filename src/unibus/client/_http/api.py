@@ -145,7 +145,7 @@ class ControlApi:
         async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> tuple[URL, BusView]:
             return node, await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout)
 
-        node, view = await self._with_failover(attempt)
+        node, view = await self._with_failover(attempt, is_read=True)
         if view.bus is not None:
             self._bus_by_node[node] = view.bus
             if self.bus in {None, view.bus}:
@@ -286,7 +286,7 @@ class ControlApi:
             check(response)
             return response
 
-        return await self._with_failover(attempt, pinned_node)
+        return await self._with_failover(attempt, pinned_node, is_read=method == "GET")
 
     @asynccontextmanager
     async def stream(
@@ -322,10 +322,14 @@ class ControlApi:
         return transient or (self.nodes.can_fail_over and isinstance(error, UnavailableError))
 
     async def _with_failover(
-        self, attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]], pinned_node: URL | None = None
+        self,
+        attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]],
+        pinned_node: URL | None = None,
+        *,
+        is_read: bool = False,
     ) -> T:
         nodes = self.nodes if pinned_node is None else NodePool([pinned_node])
-        retries = RetryState(nodes)
+        retries = RetryState(nodes, is_read=is_read)
         try:
             async with asyncio.timeout(self.timeout) as deadline:
                 while True:

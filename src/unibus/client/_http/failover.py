@@ -54,17 +54,21 @@ def classify_failure(error: UnibusError) -> FailureKind:
         case VerificationError():
             return FailureKind.FINAL
         case NonceReplayedError():
-            return FailureKind.TRANSIENT  # each attempt has a new nonce, so the transport duplicated the request
+            return FailureKind.TRANSIENT  # each attempt has a new nonce, so a proxy duplicated the request
     if isinstance(error, UnavailableError):
         return FailureKind.TRANSIENT
     return FailureKind.NODE_FAULT if http_status(error) >= 500 else FailureKind.FINAL
 
 
 class RetryState:
-    """Tracks the attempts of one request. `best_error` is the most informative failure so far."""
+    """Tracks the attempts of one request. `best_error` is the most informative failure so far.
 
-    def __init__(self, nodes: NodePool) -> None:
+    `is_read` says that the request changes nothing.
+    """
+
+    def __init__(self, nodes: NodePool, *, is_read: bool = False) -> None:
         self._nodes = nodes
+        self._is_read = is_read
         self._backoff = backoff_delays(cap=MAX_ROUND_DELAY) if nodes.can_fail_over else backoff_delays()
         self._round_errors: dict[URL, UnibusError] = {}
         self._best_rank = 0, False
@@ -80,7 +84,8 @@ class RetryState:
             self.best_error = error
             self._best_rank = rank
         if not self._nodes.can_fail_over:
-            retry = kind is FailureKind.TRANSIENT and isinstance(error, UnavailableError)
+            is_outage = kind is FailureKind.TRANSIENT and isinstance(error, UnavailableError)
+            retry = is_outage or (self._is_read and isinstance(error, NonceReplayedError))
             return max(next(self._backoff), _retry_after(error)) if retry else None
         if kind is FailureKind.FINAL:
             return None

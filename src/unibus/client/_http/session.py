@@ -10,7 +10,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from io import BytesIO
 from typing import NamedTuple
 
@@ -203,17 +203,12 @@ class SignedSession:
             session = self.require_open()
             request_headers = dict(headers or {})
             created = int(self._clock())
+            middlewares = []
             if bus is not None:
-                request_headers |= sign(
-                    self._key,
-                    method,
-                    str(url),
-                    body,
-                    bus=bus,
-                    created=created,
-                    nonce=b64u(secrets.token_bytes(16)),
-                    server_nonce=server_nonce,
+                signer = partial(
+                    sign, self._key, method, str(url), body, bus=bus, created=created, server_nonce=server_nonce
                 )
+                middlewares.append(partial(_sign_and_send, node, signer))
             data: BytesIO | AsyncGenerator[memoryview, None] | None = BytesIO(body) if body else None
             if prehashed is not None:
                 data = _slices(prehashed)
@@ -227,6 +222,7 @@ class SignedSession:
                 allow_redirects=False,
                 timeout=request_timeout,
                 proxy=self._proxy_for(node),
+                middlewares=middlewares,
             )
             self._nonces.update(node, result.headers.getall(NONCE_HEADER, ()))
             if 200 <= result.status < 300:
@@ -262,6 +258,27 @@ class SignedSession:
                 with suppress(NonceUnknownError):  # a load balancer chose another node
                     return await send(nonce)
             raise
+
+
+async def _sign_and_send(
+    node: URL,
+    signer: Callable[..., Mapping[str, str]],
+    request: aiohttp.ClientRequest,
+    send: aiohttp.ClientHandlerType,
+) -> aiohttp.ClientResponse:
+    """Sign each transmission of a request with a new nonce. This is an aiohttp middleware.
+
+    If a connection closes before the response, aiohttp sends a GET, PUT or DELETE again. The node may have handled the
+    first transmission, and would reject the same signature as a replay.
+    """
+    request.headers.update(signer(nonce=b64u(secrets.token_bytes(16))))
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectionError as error:
+        if request.method == "GET":
+            raise
+        # aiohttp does not retry this error. The caller must know that its change may have taken effect.
+        raise connection_error(node, error) from error
 
 
 def _was_signed_during_cooldown(error: UnibusError, created: int) -> bool:

@@ -170,14 +170,11 @@ async def test_nonce_rejection_is_retried_once(node: NonceIssuer, api: ControlAp
     assert node.nonces[3:] == [None]
 
 
-@pytest.mark.parametrize("error", [NonceReplayedError, ForbiddenError])
-async def test_other_rejections_are_not_retried(
-    node: NonceIssuer, api: ControlApi, error: type[NonceReplayedError]
-) -> None:
+async def test_other_rejections_are_not_retried(node: NonceIssuer, api: ControlApi) -> None:
     fetch = fetcher(api)
     await fetch()
-    node.accepts, node.error_code = lambda _: False, error.code
-    with pytest.raises(error):
+    node.accepts, node.error_code = lambda _: False, ForbiddenError.code
+    with pytest.raises(ForbiddenError):
         await fetch()
     assert node.nonces == [None, FIRST]
 
@@ -204,3 +201,18 @@ async def test_malformed_nonce_is_never_signed(node: NonceIssuer, api: ControlAp
     await fetch()
     await fetch()
     assert node.nonces == [None, None]
+
+
+async def test_a_read_that_a_proxy_repeated_is_signed_again(node: NonceIssuer, api: ControlApi) -> None:
+    node.accepts = lambda _: len(node.nonces) > 1
+    node.error_code = NonceReplayedError.code
+    await fetcher(api)()
+    assert len(node.nonces) == 2
+
+
+async def test_a_change_that_a_proxy_repeated_is_not_sent_again(node: NonceIssuer, api: ControlApi) -> None:
+    node.accepts = lambda _: False
+    node.error_code = NonceReplayedError.code
+    with pytest.raises(NonceReplayedError):
+        await api.append("directory", b"record", {})
+    assert len(node.nonces) == 1

@@ -39,7 +39,7 @@ _MAX_HEADER_BYTES = 8192
 """A message's headers are truncated to this size."""
 _HEADER_VERSION = b"NATS/1.0"
 _REQUIRED_NAMES = (
-    *("_auth_configured", "_connect_to_server", "_pings_outstanding", "_ps", "_public_nkey", "_transport"),
+    *("_auth_configured", "_connect_to_server", "_pings_outstanding", "_ps", "_public_nkey", "_subs", "_transport"),
     *("_process_err", "_process_info", "_process_msg", "_process_ping", "_process_pong", "_transport_encrypted"),
 )
 
@@ -247,6 +247,17 @@ class HardenedClient(Nats):
         if not self.is_connected:
             await close(self)
             raise TimeoutError("nats: the server did not confirm the login in time")
+
+    async def close(self) -> None:
+        """Close like nats-py, but end the subscriptions' tasks even if this call is cancelled or times out.
+
+        nats-py ends those tasks only after its last flush, and a second call does nothing.
+        """
+        try:
+            await super().close()
+        finally:
+            for subscription in self._subs.values():
+                subscription._stop_processing()
 
     def enable_reconnect(self) -> None:
         """Reconnect whenever the connection breaks, with unlimited attempts. Call this after `connect`."""

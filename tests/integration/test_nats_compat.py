@@ -350,6 +350,27 @@ async def test_close_at_the_start_of_a_reconnect_is_not_cancelled() -> None:
     assert not closing.cancelled()
 
 
+async def test_interrupted_close_leaves_no_task() -> None:
+    """On a busy machine, a connection attempt is cancelled again while it closes its client."""
+    peer, client = ScriptedServer([]), HardenedClient()
+
+    async def ignore(_: Msg) -> None:
+        pass
+
+    async with asyncio.timeout(20), await asyncio.start_server(peer.serve, "127.0.0.1", 0) as server:
+        await client.connect(f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        earlier_tasks = asyncio.all_tasks()
+        await client.subscribe("a", cb=ignore)
+        (subscription_task,) = asyncio.all_tasks() - earlier_tasks
+        closing = asyncio.create_task(client.close())
+        await asyncio.sleep(0)
+        closing.cancel()
+        await asyncio.wait([closing])
+        client.abort()
+        assert closing.cancelled()
+        await eventually(subscription_task.done, timeout=5)
+
+
 # Each private name of nats-py that we use, and a test that fails without it.
 UPSTREAM_NAMES: dict[type, dict[str, str]] = {
     Nats: {
@@ -363,10 +384,14 @@ UPSTREAM_NAMES: dict[type, dict[str, str]] = {
         "_process_pong": "test_cancelled_flush_keeps_connection",
         "_pings_outstanding": "test_slow_download_does_not_reconnect",
         "_public_nkey": "test_only_nonces_are_signed",
+        "_subs": "test_interrupted_close_leaves_no_task",
         "_transport": "test_disconnect_during_publish_calls_closed_callback",
         "_transport_encrypted": "test_reconnect_uses_tls",
     },
-    Subscription: {"_id": "test_slow_download_does_not_reconnect"},
+    Subscription: {
+        "_id": "test_slow_download_does_not_reconnect",
+        "_stop_processing": "test_interrupted_close_leaves_no_task",
+    },
     TcpTransport: {"_io_writer": "test_tls_close_is_quiet_without_filtering_the_hosts_log"},
 }
 OWN_NAMES = {

@@ -90,11 +90,20 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, 
 
     Exits with status 1 if a node is unreachable or degraded, has no quorum, has other settings than the rest, or does
     not enforce authentication, ACLs and TLS. Versions may differ. Needs an identity only for a node behind a proxy.
+
+    Warns of a node without --public-url, because clients cannot learn of that node and fail over to it.
     """
     import asyncio
 
     from unibus.client._http.health import fetch_health
-    from unibus.deploy.hosts.posture import HEADER, NodeReport, find_availability_problem, find_faults, format_row
+    from unibus.deploy.hosts.posture import (
+        HEADER,
+        NodeReport,
+        find_availability_problem,
+        find_faults,
+        find_warnings,
+        format_row,
+    )
     from unibus.errors import UnibusError
 
     tls = cli.tls
@@ -111,6 +120,7 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, 
     reports = run(probe_all(_resolve_urls(nodes or tuple(_facade.known_node_urls(cli.profile)))))
     reports = reports if nodes else _select_for_profile(cli, reports)
     problems = find_faults(reports)
+    warnings = find_warnings(reports)
     availability_problem = find_availability_problem(reports)
     if require_ha and availability_problem:
         problems.append(availability_problem)
@@ -123,14 +133,14 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, 
                     "error": node.error or None,
                 }
             )
-        print_json({"faults": problems, "highly_available": availability_problem is None})
+        print_json({"faults": problems, "warnings": warnings, "highly_available": availability_problem is None})
     else:
         for line in format_table(HEADER, map(format_row, reports)):
             print_line(line)
         if availability_problem and not require_ha:
             print_line(availability_problem)
-        for fault in problems:
-            print_note(sanitize(fault))
+        for note in (*problems, *(f"warning: {warning}" for warning in warnings)):
+            print_note(sanitize(note))
     context.exit(1 if problems else 0)
 
 

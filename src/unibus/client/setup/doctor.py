@@ -128,6 +128,8 @@ def _check_http(node: URL, health: Health | BriefHealth) -> Check:
         return Check("http", "warn", f"{node} is {name}; it cannot keep up: see unibus health --url {node}")
     if health.status != "ok":
         return Check("http", "warn", f"{node} is {name}; it is {health.status}: see unibus health --url {node}")
+    if isinstance(health, Health) and health.failover_problem:
+        return Check("http", "warn", f"{node} is {name}; {health.failover_problem}")
     return Check("http", "ok", f"{node} is {'a healthy node' if isinstance(health, BriefHealth) else name}")
 
 

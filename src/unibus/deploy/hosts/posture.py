@@ -83,6 +83,12 @@ def find_availability_problem(nodes: Sequence[NodeReport]) -> str | None:
     return next((f"not highly available: {problem}" for problem in problems if problem), None)
 
 
+def find_warnings(nodes: Sequence[NodeReport]) -> list[str]:
+    """List what is a fault only in some setups. Behind a load balancer, for example, a node needs no URL of its own."""
+    problems = (node.health.failover_problem for node in nodes if node.health)
+    return list(dict.fromkeys(filter(None, problems)))
+
+
 def _node_faults(report: NodeReport) -> Iterator[str]:
     health = report.health
     name = report.name

@@ -80,6 +80,9 @@ class NodeStatus(Response):
     last_seen_seconds: float
     version: str | None
     draining: bool | None
+    advertised: bool | None = Field(
+        default=None, description="The node has a public URL, so clients can learn of it. Null if unknown."
+    )
 
 
 class ClusterStatus(Response):
@@ -218,6 +221,18 @@ class Health(Response):
         if sum(not node.alive for node in cluster.nodes) >= store.replicas // 2:
             return "a node is down, and losing another can stop the bus"
         return None
+
+    @property
+    def failover_problem(self) -> str | None:
+        """Which nodes of the cluster its clients cannot learn of, or None if there is no such node."""
+        nodes = self.cluster.nodes if self.cluster else []
+        names = [node.name for node in nodes if node.advertised is False]
+        if not names:
+            return None
+        return (
+            f"clients cannot fail over to {', '.join(names)}, unless their own URL leads there: "
+            "start each node with --public-url"
+        )
 
     @property
     def encrypted_on_network(self) -> bool:

@@ -154,6 +154,7 @@ def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:
             last_seen_seconds=round(node.age, 1),
             version=node.heartbeat.version if node.heartbeat else None,
             draining=node.heartbeat.draining if node.heartbeat else None,
+            advertised=bool(node.heartbeat.url) if node.heartbeat else None,
         )
         for node in states
     ]

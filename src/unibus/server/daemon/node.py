@@ -75,6 +75,8 @@ async def open_node(options: Options, *, rate_clock: Callable[[], float] = time.
     """
     for warning in options.cluster.warnings if options.cluster else ():
         log.warning(warning)
+    if options.cluster and options.public_url is None:
+        log.warning("clients cannot fail over to this node, unless their own URL leads here: set --public-url")
     async with AsyncExitStack() as stack:
         node = await _start(options, stack, rate_clock)
         try:

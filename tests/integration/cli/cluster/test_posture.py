@@ -25,7 +25,7 @@ def test_json_output(outsider: CliUser, daemon: RunningBus) -> None:
     assert result.status == 1
     node, summary = result.json
     assert (node["url"], node["health"]["bus_auth"], node["error"]) == (daemon.url, "enforce", None)
-    assert summary == {"faults": ["unibus: clients are not served over TLS"], "highly_available": False}
+    assert summary == {"faults": ["unibus: clients are not served over TLS"], "warnings": [], "highly_available": False}
 
 
 def test_rejects_invalid_argument(outsider: CliUser, tmp_path: Path) -> None:

@@ -3,6 +3,8 @@
 from enum import Enum, unique
 from typing import NamedTuple
 
+from unibus._redaction import redact
+
 _ASK = "ask whoever runs this site"
 _FAILED = f"this did not work: if it happens again, {_ASK} and mention “{{code}}”"
 _UNAVAILABLE = "the server is busy or cannot be reached: try again later"
@@ -287,4 +289,4 @@ class Advice:
 
     def word(self, template: str) -> str:
         """Fill in a template's `{failure}` and arguments."""
-        return template.format(failure=self.failure, **self.arguments)
+        return redact(template.format(failure=self.failure, **self.arguments))

@@ -7,6 +7,7 @@ the exact cause.
 from collections.abc import Mapping
 from typing import ClassVar
 
+from unibus._redaction import redact
 from unibus._remedies import Advice, Remedy
 
 __all__ = [
@@ -55,7 +56,7 @@ class UnibusError(Exception):
 
     def __init__(self, message: str | Advice = "", /, **extra: object) -> None:
         message = message or self._default_message or self.title
-        super().__init__(str(message))
+        super().__init__(redact(str(message)))
         self.extra: Mapping[str, object] = extra
         self._advice = message if isinstance(message, Advice) else Advice(message, self._default_remedy)
 

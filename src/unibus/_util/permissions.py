@@ -9,6 +9,7 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from unibus._redaction import describe_misplaced, find_secret
 from unibus._util.files import shell_quote
 from unibus._util.platforms import O_NONBLOCK, WINDOWS
 from unibus.errors import KeyStoreError
@@ -100,9 +101,11 @@ def read_secret(path: Path, label: str) -> bytes:
         label: What to call it in errors.
 
     Raises:
-        KeyStoreError: Its owner or mode is unsafe, or it is an empty pipe.
+        KeyStoreError: Its owner or mode is unsafe, it is an empty pipe, or `path` is the secret itself.
         OSError: It cannot be read.
     """
+    if kind := find_secret(str(path)):  # an OSError would carry the secret into the caller's traceback
+        raise KeyStoreError(describe_misplaced(f"the path of {label}", kind, is_path=True))
     # Without O_NONBLOCK, opening a pipe that has no writer would hang.
     with open(path, "rb", opener=lambda name, flags: os.open(name, flags | O_NONBLOCK)) as file:
         if WINDOWS:

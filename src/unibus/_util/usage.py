@@ -1,11 +1,18 @@
 """Usage errors and `--version`, for the CLI and the daemon."""
 
-from collections.abc import Callable
+import os
+import re
+from collections.abc import Callable, Container
+from functools import partial
 from typing import TypeVar
 
 import click
+from click.core import ParameterSource
 
+from unibus._redaction import describe_misplaced, find_secret, redact
 from unibus._util.version import full_version
+
+_RANDOM_WORD = r"[A-Za-z0-9+=_-]{22,}"
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -22,9 +29,42 @@ def version_option(program: str) -> Callable[[F], F]:
     return click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=show, help=text)
 
 
+def refuse_secrets(command: click.Command, allowed: Container[str]) -> None:
+    """Make each parameter of `command` refuse a value that contains a secret, unless its name is `allowed`.
+
+    Hiding secrets in errors is not enough: a command could succeed, and show the secret as a file's or room's name.
+    """
+    for param in command.params:
+        if param.name not in allowed:
+            param.callback = partial(_check_value, param.callback)
+
+
+def _check_value(
+    callback: Callable[..., object] | None, context: click.Context, param: click.Parameter, value: object
+) -> object:
+    if value and (kind := _find_secret_in(param, value)):
+        name = param.get_error_hint(context).partition(" ")[0].strip("'[].")
+        if context.get_parameter_source(param.name or "") is ParameterSource.ENVIRONMENT:
+            name = str(param.envvar)
+        is_path = isinstance(param.type, click.Path)
+        raise click.UsageError(describe_misplaced(f"the value of {name}", kind, is_path=is_path))
+    return value if callback is None else callback(context, param, value)
+
+
+def _find_secret_in(param: click.Parameter, value: object) -> str | None:
+    text = " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
+    if kind := find_secret(text):
+        return kind
+    # The cluster secret has no form of its own, and neither has the bootstrap token of a release before 0.6.
+    is_secret_file = param.name in {"cluster_pass_file", "token_file"}
+    if is_secret_file and re.fullmatch(_RANDOM_WORD, text) and not os.path.lexists(text):
+        return "a secret"
+    return None
+
+
 def format_usage_error(error: click.ClickException) -> str:
     """Format a click error like other errors: one line, starting in lower case, with a pointer to `--help`."""
-    text = " ".join(error.format_message().split()).removesuffix(".")
+    text = redact(" ".join(error.format_message().split())).removesuffix(".")
     context = error.ctx if isinstance(error, click.UsageError) else None
     hint = f"see {context.command_path} --help" if context else ""
     return text[:1].lower() + text[1:] + (f"{'' if text.endswith('?') else ':'} {hint}" if hint else "")

@@ -19,6 +19,7 @@ from yarl import URL
 from unibus._errors import StartupError, describe_errno, http_status
 from unibus._listener.http_listener import ConnectionLimits, Listener
 from unibus._listener.http_listener import mark_authenticated as mark_authenticated  # noqa: PLC0414 - a re-export
+from unibus._redaction import redact
 from unibus.errors import InvalidInputError, RollbackError, UnavailableError, UnibusError
 
 KEEPALIVE_INTERVAL = 15.0  # seconds
@@ -127,7 +128,7 @@ async def error_middleware(
         if isinstance(error, web.RequestPayloadError):
             return respond(400, InvalidInputError.code, "the body does not match its declared encoding")
         if isinstance(error, web.HTTPError):
-            response = respond(error.status, error.reason.lower().replace(" ", "-"), error.text or error.reason)
+            response = respond(error.status, error.reason.lower().replace(" ", "-"), redact(error.text or error.reason))
             response.headers.extend((name, value) for name, value in error.headers.items() if name != "Content-Type")
             return response
         raise

@@ -4,6 +4,7 @@ import logging
 import sys
 from contextlib import suppress
 
+from unibus._redaction import redact
 from unibus.cli.output import print_note, sanitize, with_global_options
 
 _reported: set[str] = set()
@@ -23,7 +24,7 @@ class _FirstWaitHandler(logging.Handler):
 
 def _print_record(text: str) -> None:
     with suppress(OSError):  # a log on a full disk must not abort the request or the push that writes to it
-        print_note(with_global_options(sanitize(text)))
+        print_note(with_global_options(sanitize(redact(text))))
 
 
 def _is_first_report(record: logging.LogRecord) -> bool:

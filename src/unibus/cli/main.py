@@ -6,6 +6,7 @@ Subcommands are imported lazily to keep --help fast.
 import io
 import os
 import sys
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from traceback import extract_tb
@@ -16,7 +17,7 @@ from click.core import ParameterSource
 
 from unibus._errors import CheckIncompleteError, describe_os_error
 from unibus._util.platforms import WINDOWS
-from unibus._util.usage import format_usage_error, version_option
+from unibus._util.usage import format_usage_error, refuse_secrets, version_option
 from unibus.cli.context import CliContext, OutputPath
 from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt, pause_gc
@@ -73,6 +74,10 @@ _SECTIONS = {
     },
 }
 """The sections of --help, with each command's module and summary."""
+_SECRET_PARAMETERS = {"token", "invite", "ping_url"}
+_CONTENT_PARAMETERS = {"text", "title", "link", "question", "code", "diff", "arguments", "words"}
+"""Their values go to a room or to another program, and may contain anything."""
+_MAY_HOLD_SECRETS = _SECRET_PARAMETERS | _CONTENT_PARAMETERS
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 
 
@@ -85,7 +90,7 @@ class LazyGroup(click.Group):
             return None
         with exit_on_interrupt(), pause_gc():
             command: click.Command = import_module(_COMMANDS[cmd_name][0]).command
-        _accept_global_options(command)
+        _prepare_command(command)
         return command
 
     def invoke(self, ctx: click.Context) -> object:
@@ -175,8 +180,21 @@ def group(context: click.Context, /, **_options: object) -> None:
     context.obj = CliContext(context.params)
 
 
+refuse_secrets(group, _MAY_HOLD_SECRETS)
+
+
+@cache  # click looks a command up several times
+def _prepare_command(command: click.Command) -> None:
+    """Make `command` and its subcommands accept the global options, and refuse misplaced secrets."""
+    _accept_global_options(command)
+    refuse_secrets(command, _MAY_HOLD_SECRETS)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            _prepare_command(subcommand)
+
+
 def _accept_global_options(command: click.Command) -> None:
-    """Give `command` and its subcommands a hidden copy of each global option that they do not define."""
+    """Give `command` a hidden copy of each global option that it does not define."""
     defined = {flag for param in command.params for flag in param.opts}
     command.params.extend(
         click.Option(
@@ -190,9 +208,6 @@ def _accept_global_options(command: click.Command) -> None:
         for option in group.params
         if isinstance(option, click.Option) and option.expose_value and defined.isdisjoint(option.opts)
     )
-    if isinstance(command, click.Group):
-        for subcommand in command.commands.values():
-            _accept_global_options(subcommand)
 
 
 def _set_global_option(context: click.Context, option: click.Parameter, value: object) -> None:

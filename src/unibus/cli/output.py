@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from unibus._redaction import redact
 from unibus._util.files import shell_quote
 from unibus._util.text import sanitize as sanitize  # noqa: PLC0414 - commands import it from here
 from unibus._util.times import UNIX_EPOCH
@@ -153,6 +154,7 @@ def print_note(text: str) -> None:
 
 def print_error(code: str, text: str) -> None:
     """Print the error that ends a command."""
+    text = redact(text)
     if wants_json():
         print_json({"error": code, "message": text}, err=True)
     else:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from unibus._errors import WrongBusError
 from unibus._util.iterators import fail_after_cancel
 from unibus.client._config.identity_file import load_identity
-from unibus.client._config.profiles import Profile, note_options, resolve_profile
+from unibus.client._config.profiles import Profile, check_no_secrets, note_options, resolve_profile
 from unibus.client._context import ClientContext
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
@@ -311,6 +311,7 @@ async def connect(
     if not isinstance(identity, IdentityKeys | Path | str | None):
         raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
     given = {"profile": profile, "url": url, "identity": identity, "state": state, "ca": ca, "client_cert": client_cert}
+    check_no_secrets(given)
     settings = _resolve_settings(
         url, identity, profile=profile, bus=bus, state=state, tls=tls, ca=ca, client_cert=client_cert, given=given
     )

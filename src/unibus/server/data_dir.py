@@ -297,7 +297,7 @@ class DataDir:
                 if token := self.token_path.read_text().strip():
                     return token
                 self.token_path.unlink()  # empty after an interrupted write
-            token = secrets.token_urlsafe(32)
+            token = f"bootstrap_{secrets.token_hex(32)}"  # the prefix lets errors recognize and hide the token
             write_new(self.token_path, f"{token}\n".encode())
         except OSError as error:
             raise StorageUnavailableError(

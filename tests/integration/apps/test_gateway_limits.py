@@ -15,6 +15,7 @@ from tests.support.bus import run_bus
 from tests.support.checks import add_source
 from tests.support.clients import TIMEOUT
 from tests.support.gateway import AppBus, populate, serve_gateway
+from tests.support.misplaced_secrets import assert_hidden
 from unibus import Alert, Room, connect
 from unibus.apps._sources.tokens import Token
 from unibus.apps.gateway import access
@@ -127,6 +128,17 @@ async def test_a_malformed_form_is_not_copied_to_the_log(app_bus: AppBus, recwar
             assert (await http.post("/message", data=form, headers={"Content-Type": MULTIPART})).status == 200
         await source.gateway.revoke(source.name)
     assert not [warning for warning in recwarn if "filler" in str(warning.message)]
+
+
+async def test_an_error_hides_a_misplaced_token(app_bus: AppBus) -> None:
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        source = await add_source(app_bus, ada)
+        secret = source.secret
+        async with serve_gateway(app_bus, secret) as http:
+            for target in (f"/{secret}", f"/{source.name}?template={secret}", f"/{source.name}/json?since={secret}"):
+                response = await http.request("GET" if "since" in target else "POST", target)
+                assert response.status >= 400
+                assert_hidden(secret, await response.text())
 
 
 async def test_a_full_quota_asks_senders_to_retry(tmp_path: Path) -> None:

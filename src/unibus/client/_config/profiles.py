@@ -20,6 +20,7 @@ import platformdirs
 
 from unibus._errors import describe_os_error
 from unibus._machine.variables import describe_unknown, find_unknown
+from unibus._redaction import describe_misplaced, find_secret, redact
 from unibus._util import files
 from unibus._util.versions import FileFormat
 from unibus.client._config.identity_file import state_path
@@ -71,6 +72,7 @@ class Profile:
     state: Path | None = None
 
     def __post_init__(self) -> None:
+        check_no_secrets(asdict(self))
         for field in _PATH_FIELDS:
             if (value := getattr(self, field)) is not None:
                 object.__setattr__(self, field, _check_path(field, Path(value)))
@@ -83,6 +85,13 @@ class Profile:
     def pinned_bus(self) -> str | None:
         """Return the bus id in the state file, or None before the first connection."""
         return TrustStore(self.state_path).bus
+
+
+def check_no_secrets(settings: Mapping[str, object]) -> None:
+    """Refuse a secret in place of a path or another setting, where it would become a file's name or part of a log."""
+    for name, value in settings.items():
+        if isinstance(value, str | Path) and (kind := find_secret(str(value))):
+            raise InvalidInputError(describe_misplaced(f"the setting {name}", kind, is_path=name in _PATH_FIELDS))
 
 
 def known_node_urls(profile: Profile) -> list[str]:
@@ -257,7 +266,7 @@ def note_options(arguments: Mapping[str, object]) -> Iterator[None]:
         is_noted = hasattr(error, "__notes__")  # by a client that was opened inside this block
         if given and not is_noted and re.search(r"(?<!to) (run|see|with) `?unibus ", error.message):
             options = " ".join(f"--{name} {files.shell_quote(value)}" for name, value in given.items())
-            error.add_note(f"To use this program's settings, add to the command: {options}")
+            error.add_note(f"To use this program's settings, add to the command: {redact(options)}")
         raise
 
 

@@ -8,6 +8,8 @@ import sys
 
 import structlog
 
+from unibus._redaction import redact
+
 
 def escape(_logger: object, _name: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
     """Escape unprintable characters in the event's string values."""
@@ -16,6 +18,11 @@ def escape(_logger: object, _name: str, event: structlog.typing.EventDict) -> st
 
 def _escape_text(text: str) -> str:
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def _redact_values(_logger: object, _name: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """Hide the secrets that a client has put in the wrong place, such as in a request's path."""
+    return {name: redact(value) if isinstance(value, str) else value for name, value in event.items()}
 
 
 def configure() -> None:
@@ -45,7 +52,7 @@ def configure() -> None:
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=shared_processors, processors=[*final_processors, renderer]
+            foreign_pre_chain=shared_processors, processors=[*final_processors, _redact_values, renderer]
         )
     )
     root = logging.getLogger()

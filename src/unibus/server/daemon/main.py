@@ -18,7 +18,7 @@ from unibus._errors import NO_DATA_ADVICE, NO_TLS_WARNING, ConfigurationError, S
 from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks
-from unibus._util.usage import format_usage_error, version_option
+from unibus._util.usage import format_usage_error, refuse_secrets, version_option
 from unibus._util.version import full_version
 from unibus.errors import UnibusError, UpgradeRequiredError
 from unibus.model.api.health import BrokerStatus
@@ -74,6 +74,9 @@ def command(**values: object) -> None:
         _print_error(error.message)
         # The systemd units do not restart the daemon after EX_CONFIG, or after click's status 2 for a usage error.
         sys.exit(os.EX_CONFIG if isinstance(error, ConfigurationError | UpgradeRequiredError) else 1)
+
+
+refuse_secrets(command, allowed={"cluster_pass", "routes"})
 
 
 def _load_options(values: dict[str, object]) -> Options:

@@ -20,7 +20,14 @@ if TYPE_CHECKING:
     from unibus.client._http.nodes import parse_urls
     from unibus.client.client import connect_early, recovery_sealing_key, reuse_logs, shareable_url, watch_logs
     from unibus.client.messages import StartPosition, closing_of
-    from unibus.client.room import check_deletable, ignore_requests, is_deleted, joined_at, verify_room_key
+    from unibus.client.room import (
+        check_deletable,
+        ignore_requests,
+        is_deleted,
+        joined_at,
+        sync_before_cursor,
+        verify_room_key,
+    )
     from unibus.client.setup.bootstrap import create_bus
     from unibus.client.setup.join import redeem_token
     from unibus.crypto.identity import IdentityKeys
@@ -42,7 +49,9 @@ else:
             "unibus.client._http.nodes": "parse_urls",
             "unibus.client.client": "connect_early recovery_sealing_key reuse_logs shareable_url watch_logs",
             "unibus.client.messages": "StartPosition closing_of",
-            "unibus.client.room": "check_deletable ignore_requests is_deleted joined_at verify_room_key",
+            "unibus.client.room": (
+                "check_deletable ignore_requests is_deleted joined_at sync_before_cursor verify_room_key"
+            ),
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",
             "unibus.client._config.identity_file": "load_identity new_identity",

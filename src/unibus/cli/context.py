@@ -144,15 +144,15 @@ class CliContext:
         ) as client:
             yield client
 
-    def run_with_client(self, operation: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
-        """Connect, run `operation` with the client and return its result."""
+    def run_with_client(self, operation: "Callable[[Client], Coroutine[Any, Any, T]]", *, cleanup: bool = False) -> T:
+        """Connect, run `operation` with the client and return its result. `cleanup` selects `run_with_cleanup`."""
 
         async def with_client() -> T:
             async with self.connect() as client:
                 _facade.reuse_logs(client, MAX_LOG_AGE)
                 return await operation(client)
 
-        return run(with_client())
+        return run_with_cleanup(with_client()) if cleanup else run(with_client())
 
     def run_in_room(self, room: str, operation: "Callable[[Room], Coroutine[Any, Any, T]]") -> T:
         """Connect, run `operation` on the room with this name or id and return its result."""
@@ -199,7 +199,7 @@ def run(operation: Coroutine[Any, Any, T], *, use_uvloop: bool = False) -> T:
 
 
 def run_with_cleanup(operation: Coroutine[Any, Any, T]) -> T:
-    """Like `run`, but SIGTERM and SIGHUP cancel `operation` as Ctrl-C does, so that it removes its temporary files."""
+    """Like `run`, but SIGTERM and SIGHUP cancel `operation` as Ctrl-C does, so that it can clean up."""
     received: list[int] = []
 
     async def cancel_on_signal() -> T:

@@ -84,6 +84,7 @@ class Room:
         self._session = session
         self._log = session.log
         self._outbox = session.outbox
+        self._sync_output: Callable[[], None] | None = None
 
     @cached_property
     def _blobs(self) -> "RoomBlobs":
@@ -340,7 +341,7 @@ class Room:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
         start = parse_start(since)
         state_path = self._context.flusher.trust_store.path
-        cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
+        cursor = None if durable is None else DurableCursor(state_path, self.id, durable, self._sync_output)
         async with cursor or nullcontext():
             if cursor is not None:
                 start = cursor.bookmark or start
@@ -1044,6 +1045,11 @@ def check_deletable(room: Room, message: Message) -> None:
 def ignore_requests(room: Room) -> None:
     """Keep `room.signals` from declining requests, which another process with this identity may answer."""
     room._session.signals.declines_requests = False  # noqa: SLF001 - not public API
+
+
+def sync_before_cursor(room: Room, sync_output: Callable[[], None]) -> None:
+    """Call `sync_output` in a thread before each save of a durable cursor. Its `UnibusError` prevents the save."""
+    room._sync_output = sync_output  # noqa: SLF001 - not public API
 
 
 def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Literal, Unpack
 import click
 
 from unibus import Alert, _facade
+from unibus._redaction import redact
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
@@ -124,6 +125,7 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
     @HANDLE is your direct room with that user, which is created if necessary.
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
+    If a signal stops the command, it reports the lines of standard input that may not be stored.
     """
     read_start = _start_timer()
     if whole and text:
@@ -176,8 +178,12 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
             await check_reply(target, receipt, client.admin.directory.users)
         return count, receipt
 
-    with _suggest_retry() if retry is None else contextlib.nullcontext():
-        count, position = cli.run_with_client(send)
+    is_stream = not (text or whole or file)
+    with (
+        _suggest_retry() if retry is None else contextlib.nullcontext(),
+        _report_unread_input() if is_stream else contextlib.nullcontext(),
+    ):
+        count, position = cli.run_with_client(send, cleanup=is_stream)
     if not count and (title or firing):
         print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
     if cli.json:
@@ -196,6 +202,18 @@ def _suggest_retry() -> Iterator[None]:
         yield
     except UnavailableError as error:
         raise type(error)(f"{error.message}; to wait out an outage, add --retry 5m") from error
+
+
+@contextlib.contextmanager
+def _report_unread_input() -> Iterator[None]:
+    """If a signal stops the command, say so if input was waiting. The program that wrote that input cannot tell."""
+    try:
+        yield
+    except (KeyboardInterrupt, click.exceptions.Exit):
+        is_readable = not (WINDOWS or os.isatty(0)) and select.select([0], [], [], 0)[0]
+        if is_readable and os.read(0, 1):
+            print_note("interrupted before the end of standard input: the remaining lines were not sent")
+        raise
 
 
 def _start_timer() -> Callable[[], datetime]:
@@ -258,7 +276,7 @@ def _alert_headers(
     if link and (checked := alerts.check_link(link)):
         headers["click"] = checked
     elif link:
-        notes.append(alerts.describe_ignored("link", re.sub(r"//[^/]*@", "//", link)))  # without a password
+        notes.append(alerts.describe_ignored("link", re.sub(r"//[^/]*@", "//", redact(link))))  # without a password
     notes += alerts.fit_headers(headers)
     for note in notes:
         print_note(f"{sanitize(note)} (see unibus send --help)")
@@ -350,6 +368,10 @@ async def send_all(
                 await room.flush()
         if stored_count:
             print_note(f"messages stored before the error: {stored_count}")
+        raise
+    except asyncio.CancelledError:
+        if pending:
+            print_note(f"interrupted: {stored_count} messages are stored, and the next {len(pending)} may not be")
         raise
     finally:
         await cancel_tasks(publisher, monitor)

@@ -1,6 +1,8 @@
 """`unibus tail`: read and follow the messages of rooms."""
 
 import asyncio
+import os
+import stat
 import sys
 from collections import Counter, defaultdict, deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
@@ -14,6 +16,7 @@ import click
 
 import unibus
 from unibus import _facade
+from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks, for_each
 from unibus._util.text import join
@@ -161,6 +164,7 @@ def command(
         elif last:
             stream = _read_from_last(target, last, prefix, follow=not no_follow)
         else:
+            _facade.sync_before_cursor(target, _sync_output)
             stream = target.messages(
                 start,
                 follow=not no_follow,
@@ -204,6 +208,18 @@ def _check_options(
         raise click.UsageError(f"-n cannot be combined with {starts[1]}")
     if limit and no_follow and not starts:
         raise click.UsageError(f"use -n {limit} for the last messages, or --since start --limit {limit} for the first")
+    if durable and sys.__stdout__ is None:  # `sys.stdout` then writes to /dev/null
+        raise click.UsageError("standard output is closed, so --durable would skip messages that nobody has seen")
+
+
+def _sync_output() -> None:
+    """If standard output is a file, sync it. Otherwise a power cut could keep the cursor and lose the lines before it."""
+    try:
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fsync(sys.stdout.fileno())
+    except OSError as error:
+        reason = describe_os_error(error)
+        raise StorageUnavailableError(f"cannot sync standard output, so the cursor was not saved: {reason}") from error
 
 
 def _check_raw(*, as_json: bool, positions: bool) -> None:

@@ -5,6 +5,7 @@ import logging
 import re
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
 
@@ -30,13 +31,17 @@ log = logging.getLogger("unibus.client")
 class DurableCursor:
     """An async context manager that locks a cursor.
 
+    `sync_output` is called in a thread before each save, and must make the results of the processed messages durable.
+
     Attributes:
         bookmark: After the last processed message, if any.
         caught_up_at: When the reader last had nothing left to read or was told of a loss, in Unix seconds. For a new
             cursor, and for one that an older release saved, it is when the cursor was opened.
     """
 
-    def __init__(self, state_path: Path | None, room: str, name: str) -> None:
+    def __init__(
+        self, state_path: Path | None, room: str, name: str, sync_output: Callable[[], None] | None = None
+    ) -> None:
         if not _NAME.fullmatch(name):
             raise InvalidInputError(f"invalid durable name {name!r}: use up to 64 letters, digits, '.', '_' and '-'")
         if state_path is None:
@@ -44,6 +49,7 @@ class DurableCursor:
         self.bookmark: Bookmark | None = None
         self.caught_up_at = time.time()
         self._name = name
+        self._sync_output = sync_output
         self._path = ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
         self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
@@ -127,6 +133,8 @@ class DurableCursor:
             bookmark = self.bookmark  # the event loop may advance it meanwhile
             caught_up_at = self.caught_up_at
             if bookmark and bookmark != self._saved:
+                if self._sync_output is not None:
+                    self._sync_output()
                 _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at})
                 self._saved = bookmark
                 self._saved_caught_up_at = caught_up_at

@@ -213,7 +213,7 @@ def _check_options(
 
 
 def _sync_output() -> None:
-    """If standard output is a file, sync it. Otherwise a power cut could keep the cursor and lose the lines before it."""
+    """Sync standard output if it is a file, or a power cut could keep the cursor and lose the lines before it."""
     try:
         if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
             os.fsync(sys.stdout.fileno())

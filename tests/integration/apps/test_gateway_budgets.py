@@ -161,14 +161,14 @@ async def test_a_bare_body_over_the_budget_is_refused_for_free(
 ) -> None:
     send_batch = partial(http.post, f"/{source.name}", data=LOG_LINES)
     assert "attachment" in await (await send_batch()).json()
-    for _ in range(20):
-        response = await send_batch()
+    responses = [await send_batch() for _ in range(20)]
+    for response in responses:
         assert response.status == 429
         assert "of files a day" in await response.text()
     assert (await http.post(f"/{source.name}", data=LONG_TEXT)).status == 200
     await wait_for_alert(source)
 
-    later = time.monotonic() + int(response.headers["Retry-After"])
+    later = time.monotonic() + int(responses[-1].headers["Retry-After"])
     monkeypatch.setattr(budgets, "time", SimpleNamespace(monotonic=lambda: later))
     assert "attachment" in await (await send_batch()).json()
     assert len([message for message in await source.messages() if message.source]) == 3

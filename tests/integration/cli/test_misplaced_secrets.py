@@ -19,6 +19,7 @@ from tests.support.cli import CliUser
 from tests.support.misplaced_secrets import SECRETS, assert_hidden
 from unibus import connect
 from unibus._machine.variables import CLIENT_NAMES, DAEMON_NAMES
+from unibus._util.usage import format_usage_error
 from unibus.cli import main as cli_main
 from unibus.errors import UnibusError
 from unibus.profiles import load_identity
@@ -48,7 +49,7 @@ def test_every_parameter_refuses_a_secret_or_is_known_to_take_one() -> None:
             try:
                 param.process_value(context, (secret,) if param.multiple or param.nargs != 1 else secret)
             except click.UsageError as error:
-                assert_hidden(secret, cli_main.format_usage_error(error))
+                assert_hidden(secret, format_usage_error(error))
             else:
                 accepting.add(param.name)
     expect_secrets = {"token", "invite", "cluster_pass", "routes"}

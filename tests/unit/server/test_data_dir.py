@@ -1,6 +1,7 @@
 """The data directory: permissions, the bootstrap token and crash recovery."""
 
 import fcntl
+import re
 from pathlib import Path
 
 import pytest
@@ -107,7 +108,7 @@ def test_lock_works_on_a_full_disk(tmp_path: Path) -> None:
         with pytest.raises(StartupError, match="process unknown"), DataDir(data_dir.path):
             pass
     with DataDir(tmp_path / "data") as data_dir:
-        assert len(data_dir.bootstrap_token()) == 43
+        assert re.fullmatch("bootstrap_[0-9a-f]{64}", data_dir.bootstrap_token())
 
 
 def test_restore_removes_stale_journal_files(tmp_path: Path) -> None:

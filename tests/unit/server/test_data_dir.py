@@ -96,7 +96,7 @@ def test_empty_token_is_regenerated(tmp_path: Path) -> None:
     with DataDir(tmp_path / "data") as data_dir:
         data_dir.token_path.touch(0o600)
         token = data_dir.bootstrap_token()
-        assert len(token) == 43
+        assert re.fullmatch("bootstrap_[0-9a-f]{64}", token)
         assert (tmp_path / "data" / TOKEN_FILE).read_text() == token + "\n"
         assert data_dir.token_path.stat().st_mode & 0o777 == 0o600
 

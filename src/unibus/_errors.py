@@ -14,6 +14,7 @@ from unibus.errors import (
     AccessError,
     ConstraintError,
     ForbiddenError,
+    FrameMissingError,
     InvalidInputError,
     LimitReachedError,
     NotFoundError,
@@ -371,6 +372,13 @@ class EpochHiddenError(VerificationError):
 
     code = "epoch-hidden"
     title = "Hidden Epoch"
+
+
+class FramesExpiredError(FrameMissingError):
+    """A durable reader fell so far behind that the room's age or size limit may have removed unread messages."""
+
+    code = "frames-expired"
+    title = "Frames Expired"
 
 
 class FrameReplayedError(VerificationError):

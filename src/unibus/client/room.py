@@ -84,6 +84,7 @@ class Room:
         self._session = session
         self._log = session.log
         self._outbox = session.outbox
+        self._sync_output: Callable[[], None] | None = None
 
     @cached_property
     def _blobs(self) -> "RoomBlobs":
@@ -320,7 +321,8 @@ class Room:
                 applies only to its first use. A message counts as processed when the next one is requested, so after
                 a crash, an exception or a `break`, the latest messages are delivered again.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
-            on_rejected: Called for each invalid frame and each gap. The default logs a warning.
+            on_rejected: Called for each invalid frame and each gap. With `durable`, it is also called if the room's age
+                or size limit may have removed unread messages. The default logs a warning.
             on_rollback: Called with the error if the node's logs were rolled back. Reading then waits for
                 `unibus rollback accept`. By default the error is raised.
 
@@ -339,7 +341,7 @@ class Room:
             raise InvalidInputError(f"limit must be at least 1, got {limit}")
         start = parse_start(since)
         state_path = self._context.flusher.trust_store.path
-        cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
+        cursor = None if durable is None else DurableCursor(state_path, self.id, durable, self._sync_output)
         async with cursor or nullcontext():
             if cursor is not None:
                 start = cursor.bookmark or start
@@ -362,8 +364,13 @@ class Room:
         follow: bool,
     ) -> AsyncGenerator[Iterable[Message], None]:
         """Yield each frame's messages, with a new reader after each rollback of the logs."""
+        from unibus.client._reading.losses import LossReporter
+
+        on_rejected = on_rejected or log_rejection
+        loss_reporter = None if cursor is None else LossReporter(self.id, cursor, on_rejected)
         while True:
-            with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
+            with self._open_reader(on_rejected, start, follow=follow) as reader:
+                reader.loss_reporter = loss_reporter
                 try:
                     async with aclosing(reader.batches()) as batches:
                         async for batch in batches:
@@ -1038,6 +1045,11 @@ def check_deletable(room: Room, message: Message) -> None:
 def ignore_requests(room: Room) -> None:
     """Keep `room.signals` from declining requests, which another process with this identity may answer."""
     room._session.signals.declines_requests = False  # noqa: SLF001 - not public API
+
+
+def sync_before_cursor(room: Room, sync_output: Callable[[], None]) -> None:
+    """Call `sync_output` in a thread before each save of a durable cursor. Its `UnibusError` prevents the save."""
+    room._sync_output = sync_output  # noqa: SLF001 - not public API
 
 
 def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:

@@ -21,7 +21,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.deploy.hosts.health import describe_damage, parse_health
 from unibus.errors import ConstraintError
 from unibus.model.api.damage import DamageReport
-from unibus.server.broker.session.monitor import UNRESPONSIVE_TIMEOUT
+from unibus.server.broker.session.stall import UNRESPONSIVE_TIMEOUT
 
 pytestmark = pytest.mark.timeout(240)
 

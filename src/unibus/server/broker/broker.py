@@ -24,6 +24,7 @@ from unibus.server.broker.ingest.overload import OVERLOADED
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.status import NatsStatus
 from unibus.server.broker.session.services import NatsSession
+from unibus.server.broker.session.stall import STALLED
 from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.stream import erasure, rooms_stream
 from unibus.server.services.interfaces import (
@@ -155,6 +156,8 @@ class Broker:
             problems.append(QUOTA_EXCEEDED)
         if session and session.ingest.is_overloaded:
             problems.append(OVERLOADED)
+        if session and up and session.monitor.stall.is_reading:
+            problems.append(STALLED)
         return [problem for problem in problems if problem]
 
     async def list_connections(self, nodes: Collection[str]) -> ConnectionList:
@@ -253,7 +256,7 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
 
 def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
     """Return the codes of the reasons that the broker may currently report."""
-    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded"}
+    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded", STALLED: "overloaded"}
     if storage_problem:
         codes[storage_problem] = "messages-unwritable"
     if session:

@@ -59,13 +59,20 @@ class SessionJetStream(JetStream):
 
 @dataclass(frozen=True, slots=True)
 class SystemConnections:
-    """Connections to the accounts CORE, AUTH and SYS. `lost` resolves to the reason when any closes permanently."""
+    """Connections to the accounts CORE, AUTH and SYS.
+
+    Attributes:
+        lost: Resolves to the reason when any connection closes permanently.
+        min_scan_timeout: The least number of seconds to wait for a request that may read much of the store. Only a
+            standalone node sets it: any other nats-server may lose a request in an election.
+    """
 
     core: nats_compat.HardenedClient
     auth: nats_compat.HardenedClient
     system: Client
     lost: asyncio.Future[str]
     _closed: tuple[asyncio.Event, ...]
+    min_scan_timeout: float = 0.0
 
     @classmethod
     async def connect(
@@ -115,6 +122,15 @@ class SystemConnections:
     def js(self) -> SessionJetStream:
         """The JetStream client of the CORE account."""
         return SessionJetStream(self.core, JETSTREAM_TIMEOUT, self.lost)
+
+    def scan_timeout(self, seconds: float) -> float:
+        """Return the timeout for a request that may read much of the store, which is at least `seconds`."""
+        return max(seconds, self.min_scan_timeout)
+
+    @property
+    def scan_js(self) -> SessionJetStream:
+        """Like `js`, for requests that may read much of the store. nats-server cannot cancel such a read."""
+        return self.js.with_timeout(self.scan_timeout(JETSTREAM_TIMEOUT))
 
     @property
     def system_js(self) -> SessionJetStream:

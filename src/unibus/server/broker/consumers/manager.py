@@ -21,7 +21,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBuckets
-from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors, resolve_future
 from unibus.crypto.encoding import dump_json
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model import subjects
@@ -59,10 +59,10 @@ MAX_CONCURRENT_SEEKS = 4
 _MAX_SEEK_TIME = 2**33  # Unix seconds; nats-server's timestamps overflow soon after
 _MAX_TRACKED_USERS = 10_000
 CREATE_TIMEOUT = 120.0
-"""Seconds to wait for a new consumer outside a cluster. This outlasts any stall that does not end the session.
+"""Seconds to wait for a new consumer from an external nats-server. A standalone node waits for `SCAN_TIMEOUT`.
 
-nats-server handles requests concurrently. After a timeout, it could answer the deletion with "consumer not found" and
-then create the consumer, which no revocation would find.
+Both outlast any stall that does not end the session. nats-server handles requests concurrently. After a timeout, it
+could answer the deletion with "consumer not found" and then create the consumer, which no revocation would find.
 """
 DELETE_TIMEOUT = 2.0
 """Seconds that JetStream has to delete a consumer before its user is disconnected instead."""
@@ -303,12 +303,19 @@ class ConsumerManager:
     async def _create_consumer(self, delivery: registry.Delivery, after_sequence: int) -> dict[str, object]:
         """Create the delivery's consumer and return JetStream's consumer info."""
         server_id = self._identity.server_id if self._identity else None
-        js = self._conns.js if self._identity else self._conns.js.with_timeout(CREATE_TIMEOUT)
-        # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
-        info = await js.request_or_none(
-            f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
-            registry.build_consumer_request(delivery, after_sequence, server_id),
-        )
+        conns = self._conns
+        js = conns.js if self._identity else conns.js.with_timeout(conns.scan_timeout(CREATE_TIMEOUT))
+        try:
+            # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
+            info = await js.request_or_none(
+                f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
+                registry.build_consumer_request(delivery, after_sequence, server_id),
+            )
+        except BrokerUnavailableError as error:
+            # While nobody sends, nats-server answers the health polls during a creation, however long that takes.
+            if self._identity is None and isinstance(error.__cause__, TimeoutError):
+                resolve_future(conns.lost, f"nats-server did not create a consumer within {js.timeout:g} s")
+            raise
         if info is None:
             raise BrokerUnavailableError("the message stream is missing: restore a backup")
         return info

@@ -113,6 +113,10 @@ class ExternalNats:
         """Report no problem, because nats-server's disk is not accessible."""
         return ""
 
+    def count_bytes_read(self) -> int:
+        """Return 0, because nats-server's process is not accessible."""
+        return 0
+
     def needs_restart(self) -> bool:
         """Return False: restarts are up to nats-server's operator."""
         return False

@@ -116,6 +116,10 @@ class EmbeddedNats:
             return problem
         return f"nats-server cannot store messages: {self._write_error}"
 
+    def count_bytes_read(self) -> int:
+        """Return the total that the current process has read."""
+        return 0 if self._process is None else self._process.count_bytes_read()
+
     def needs_restart(self) -> bool:
         """Return whether a write has failed and the disk has space again."""
         return bool(self._write_error) and not describe_space_problem(self._options.store_dir)

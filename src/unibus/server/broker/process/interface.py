@@ -76,6 +76,9 @@ class NatsBackend(Protocol):
     def storage_problem(self) -> str:
         """Return why messages cannot be stored now or soon, or "" if they can."""
 
+    def count_bytes_read(self) -> int:
+        """Return the total that nats-server has read from files and sockets, or 0 if it is unknown."""
+
     def needs_restart(self) -> bool:
         """Return whether nats-server has stopped storing messages and a restart would fix it."""
 

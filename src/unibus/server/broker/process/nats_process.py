@@ -25,6 +25,7 @@ from unibus.server.services.limits.log_throttle import LogThrottle
 _LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 """The prefix of a line about a client. Captures the client's address."""
+_BYTES_READ = re.compile(r"rchar: (\d+)")  # unlike `read_bytes`, this counts on every file system
 _POLL_INTERVAL = 0.005
 _PROGRESS_INTERVAL = 30.0
 _MIN_MEMORY_LIMIT = 256 * 2**20
@@ -93,6 +94,15 @@ class NatsProcess:
     def pid(self) -> int:
         """The process id."""
         return self._process.pid
+
+    def count_bytes_read(self) -> int:
+        """Return the total that the process has read from files and sockets, or 0 if the kernel does not say."""
+        try:
+            counters = Path(f"/proc/{self.pid}/io").read_text()
+        except OSError:
+            return 0
+        match = _BYTES_READ.search(counters)
+        return int(match[1]) if match else 0
 
     def reload(self) -> None:
         """Signal nats-server to reload its configuration and certificates, without waiting for it."""

@@ -139,6 +139,21 @@ async def fetch_leader(conns: SystemConnections, node: str) -> str:
     return routes.leader
 
 
+async def count_received_bytes(conns: SystemConnections) -> int:
+    """Return the total size of the messages that nats-server has received.
+
+    STATSZ has its own queue in nats-server. VARZ could wait behind a request that needs the store.
+
+    Raises:
+        BrokerUnavailableError: The request failed or the response is malformed.
+    """
+    match await conns.request_system(f"{conns.server_id}.STATSZ"):
+        case {"statsz": {"received": {"bytes": int(size)}}}:
+            return size
+        case _:
+            raise BrokerUnavailableError("invalid STATSZ response from nats-server")
+
+
 def _cluster_status(cluster: _Cluster, meta: _Meta) -> NatsClusterStatus:
     return NatsClusterStatus(
         cluster=cluster.name,

@@ -7,14 +7,12 @@ from dataclasses import dataclass, field
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.process.status import NatsStatus, fetch_status
+from unibus.server.broker.process.status import NatsStatus, count_received_bytes, fetch_status
+from unibus.server.broker.session.stall import STALLED, StallTracker
+from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 5.0
-UNRESPONSIVE_TIMEOUT = 60.0
-"""Seconds of consecutive poll timeouts after which nats-server is restarted. Long, because a busy nats-server is slow
-to answer during a login storm. A hung nats-server is detected much sooner, because its connections to the daemon break.
-"""
 _RELOAD_POLL_INTERVAL = 0.05
 
 
@@ -34,6 +32,7 @@ class NatsMonitor:
     expected_digest: str | None
     cluster: ClusterMonitor | None
     poll_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    stall: StallTracker = field(default_factory=StallTracker)
 
     @property
     def config_matches(self) -> bool:
@@ -81,7 +80,6 @@ class NatsMonitor:
         Raises:
             BrokerUnavailableError: nats-server needs a restart.
         """
-        failing_since: float | None = None
         while True:
             if self.cluster is None:
                 await asyncio.sleep(POLL_INTERVAL)
@@ -89,21 +87,43 @@ class NatsMonitor:
                 async with self.poll_lock:
                     await self._poll(on_consumer_deleted)
             except BrokerUnavailableError as error:
-                now = self.context.monotonic()
-                # Count from the first failure, not the last success: a migration can pause polling for minutes.
-                failing_since = now if failing_since is None else failing_since
-                if not isinstance(error.__cause__, TimeoutError) or now - failing_since > UNRESPONSIVE_TIMEOUT:
+                if not isinstance(error.__cause__, TimeoutError) or await self._record_timeout():
                     raise
             else:
-                failing_since = None
+                self._record_answer()
             if self.context.backend.needs_restart():
                 raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
                 await asyncio.sleep(self.cluster.interval)
 
+    async def _record_timeout(self) -> bool:
+        """Return whether nats-server must be restarted."""
+        was_reading = self.stall.is_reading
+        bytes_read = await self._count_store_reads()
+        must_restart = self.stall.record_timeout(self.context.monotonic(), bytes_read)
+        if self.stall.is_reading and not was_reading:
+            self.context.log.warning("nats-server is stalled", reason=STALLED)
+        return must_restart
+
+    async def _count_store_reads(self) -> int | None:
+        """Return the bytes that nats-server has read from its store, or None if it does not answer at all."""
+        try:
+            received_bytes = await count_received_bytes(self.conns)
+        except BrokerUnavailableError:
+            return None
+        # The kernel also counts reads from sockets, which must not keep a hung JetStream alive.
+        return self.context.backend.count_bytes_read() - received_bytes
+
+    def _record_answer(self) -> None:
+        if self.stall.is_reading:
+            self.context.log.info("nats-server responds again")
+        self.stall.record_answer()
+
     async def _poll(self, on_consumer_deleted: Callable[[str], None]) -> None:
         await self.refresh()
-        if self.cluster is None:
-            await self.context.loss_detector.update(self.conns)
-        else:
+        if self.cluster is not None:
             await self.cluster.poll(self.status, on_consumer_deleted)
+        elif self.context.loss_detector.is_locked:  # an update could wait for a whole purge, and never time out
+            await rooms_stream.fetch_state(self.conns)
+        else:
+            await self.context.loss_detector.update(self.conns)

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
@@ -27,6 +27,7 @@ from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
+from unibus.server.broker.session.stall import SCAN_TIMEOUT
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
@@ -216,6 +217,8 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: NatsA
     options = context.options
     log = context.log
     conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
+    if options.is_standalone:
+        conns = replace(conns, min_scan_timeout=SCAN_TIMEOUT)
     scope.adopt(conns)
     status = await fetch_status(conns, endpoint.name)
     await context.backend.attach(conns)

@@ -113,6 +113,11 @@ class LossDetector:
         """A sequence that is known to have been used."""
         return self._checkpoint.last
 
+    @property
+    def is_locked(self) -> bool:
+        """Whether a purge or an update is in progress."""
+        return self._lock.locked()
+
     def acknowledge(self, first: int, last: int, must_exceed: int) -> int | None:
         """Record that JetStream has stored a frame or a batch of frames.
 

@@ -32,13 +32,15 @@ from unibus.server.broker.stream.frame_sizes import (
     scan_frames_after,
     search_start,
 )
-from unibus.server.broker.stream.sender_purge import PURGE_TIMEOUT, SenderPurger
+from unibus.server.broker.stream.sender_purge import SenderPurger
 from unibus.server.broker.system_connections import SystemConnections
 
 SEGMENT_FRAMES = 1_000
 """Frames at which a segment is full. Each purge for size reads one segment again, to find the exact frame."""
 SEGMENT_BYTES = 16 << 20
 """Bytes at which a segment is full, even if it has fewer than `SEGMENT_FRAMES` frames."""
+PURGE_TIMEOUT = 60.0
+"""Seconds to wait for one purge request in a cluster, or from an external nats-server."""
 PURGE_STEP_FRAMES = 200_000
 PURGE_STEP_BYTES = 128 << 20
 """The estimated bytes that one step of a purge deletes, at most.
@@ -271,6 +273,6 @@ class RetentionEnforcer:
             yield step_end
 
     async def _purge_atomically(self, room: str, end: int) -> int:
-        js = self._conns.js.with_timeout(PURGE_TIMEOUT)
+        js = self._conns.js.with_timeout(self._conns.scan_timeout(PURGE_TIMEOUT))
         async with self._purging():
             return await js.purge(STREAM, room_messages(room), before=end + 1)

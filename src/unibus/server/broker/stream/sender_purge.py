@@ -28,8 +28,6 @@ from unibus.server.broker.system_connections import SystemConnections
 
 PURGE_FILE = "unfinished-purge"
 """The file's name in the data directory."""
-PURGE_TIMEOUT = 60.0
-"""Seconds to wait for one purge request."""
 SLOW_REQUEST_SECONDS = 0.5
 MAX_SLOW_SECONDS = 30.0
 """Whenever slow requests have taken this long together, the purge counts the lagging readers."""
@@ -153,7 +151,7 @@ class SenderPurger:
 
     async def _request_purge(self, subject: str, end: int) -> int:
         async with self._purging():
-            return await self._conns.js.with_timeout(PURGE_TIMEOUT).purge(STREAM, subject, before=end + 1)
+            return await self._conns.scan_js.purge(STREAM, subject, before=end + 1)
 
     async def _hide(self, purge: UnfinishedPurge) -> int:
         """Hide the frames of `purge`, and return its last sequence."""

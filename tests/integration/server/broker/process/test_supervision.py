@@ -35,7 +35,8 @@ from unibus.model.records import read_record
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.process import launch
 from unibus.server.broker.process.nats_process import NatsProcess
-from unibus.server.broker.session.monitor import POLL_INTERVAL, UNRESPONSIVE_TIMEOUT
+from unibus.server.broker.session.monitor import POLL_INTERVAL
+from unibus.server.broker.session.stall import UNRESPONSIVE_TIMEOUT
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SYSTEM_TIMEOUT, SystemConnections
 from unibus.server.services.limits.log_throttle import ACTOR_BURST

@@ -8,11 +8,14 @@ from nats.aio.msg import Msg
 from pydantic import BaseModel
 
 from unibus._errors import BrokerUnavailableError
+from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import disk
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 2.0
+_BUSY_TIMEOUT = 0.5
+"""Seconds. Short, because an answer that had to wait often comes between two long reads."""
 _OUT_OF_STORAGE = "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE"
 _DISK_FULL = "the disk was full"
 
@@ -49,8 +52,23 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
         if out_of_storage.is_set() or (options.cluster is not None and disk.describe_space_problem(options.store_dir)):
             return _DISK_FULL
+        if options.cluster is None and await _is_store_busy(conns):
+            continue
         with contextlib.suppress(BrokerUnavailableError):  # an unresponsive nats-server is the supervisor's concern
             health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
             for entry in health.errors:
                 if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
                     return entry.error.rpartition(": ")[2]
+
+
+async def _is_store_busy(conns: SystemConnections) -> bool:
+    """Return whether HEALTHZ would have to wait for the store.
+
+    nats-server handles system requests one at a time. A KICK behind such a HEALTHZ would time out, and the daemon would
+    kill nats-server. A request for the stream's info needs the same lock, but waits in another queue.
+    """
+    try:
+        await conns.js.with_timeout(_BUSY_TIMEOUT).stream_info(STREAM)
+    except BrokerUnavailableError as error:
+        return isinstance(error.__cause__, TimeoutError)
+    return False

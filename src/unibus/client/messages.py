@@ -102,6 +102,8 @@ class Receipt(Position):
 
 
 START = Position(0, 0)
+END_OF_FRAME = 2**31
+"""An offset after all messages of any frame. Releases before 0.6 read such a frame again, and skip its messages."""
 _NUMBER = re.compile(r"[0-9]{1,16}")
 
 
@@ -526,6 +528,13 @@ def frame_of(message: Message) -> FrameInfo:
 def bookmark_after(message: Message) -> Bookmark:
     """Return the bookmark that resumes after `message`."""
     return Bookmark(message.position, frame_of(message).checkpoint)
+
+
+def durable_bookmark_after(message: Message) -> Bookmark:
+    """Return the bookmark that resumes after `message`, and that records whether its frame is finished."""
+    frame = frame_of(message)
+    sequence, offset = message.position
+    return Bookmark(Position(sequence, END_OF_FRAME if offset == frame.size - 1 else offset), frame.checkpoint)
 
 
 def queue_of(message: Message) -> str | None:

@@ -32,7 +32,7 @@ from unibus.client.messages import (
     SendOptions,
     SignalPayload,
     StartPosition,
-    bookmark_after,
+    durable_bookmark_after,
     encode_message,
     frame_of,
     from_unix_ms,
@@ -348,7 +348,7 @@ class Room:
                     for message in messages:
                         yield message
                         if cursor is not None:
-                            await cursor.advance(bookmark_after(message))
+                            await cursor.advance(durable_bookmark_after(message))
                         if limit is not None and (limit := limit - 1) == 0:
                             return
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._reading.delivery import DeliveredFrame, Idle
-from unibus.client.messages import START, Bookmark, Position
+from unibus.client.messages import END_OF_FRAME, START, Bookmark, Position
 from unibus.errors import FrameMissingError, VerificationError
 from unibus.model.numbering import Numbering
 
@@ -63,14 +63,23 @@ class Opening(NamedTuple):
 
 
 class ReadCursor:
-    """One reader's place. `RoomReader` describes the arguments."""
+    """One reader's place. `RoomReader` describes `since` and `follow`.
 
-    def __init__(self, since: Position | Bookmark | datetime | RewindRange | None, *, follow: bool) -> None:
+    The frame of a position is read again, for its remaining messages and to check the next frame against it. That can
+    make the node read half of its store. It is left out only for a finished frame that is also `last_verified`, the
+    last frame that the replay state covers.
+    """
+
+    def __init__(
+        self, since: Position | Bookmark | datetime | RewindRange | None, *, follow: bool, last_verified: int = 0
+    ) -> None:
         self.start: Start | None = None
         self._since, self.checkpoint = since if isinstance(since, Bookmark) else (since, NO_CHECKPOINT)
         self._follow = follow
         self._through = since.through if isinstance(since, RewindRange) else None
         self._after = max(0, self._since.sequence - 1) if isinstance(self._since, Position) else None
+        if self._since == Position(last_verified, END_OF_FRAME):
+            self._after = last_verified
         self._moved = False  # whether the checkpoint has advanced since the start
         self._end: int | None = None  # the room's last frame when reading began, if not following
         self._remaining: int | None = None  # unread frames that were already stored when reading began

@@ -5,6 +5,7 @@ detects the gap.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any
@@ -20,13 +21,31 @@ MAX_INBOX_BYTES = 256 * 2**20
 
 YIELD_INTERVAL = 0.01
 """Seconds between yields to the event loop, so that reading a long history does not starve other tasks."""
+REPLY_TIMEOUT = 60.0
+"""Seconds to wait for the reply to a delivery request while frames are arriving."""
+
+
+class NodeBusyError(Exception):
+    """The node is still reading its store, and the reader cannot wait any longer."""
 
 
 class Inbox:
-    """Buffers one delivery's messages. Requires a running event loop."""
+    """Buffers one delivery's messages. Requires a running event loop.
 
-    def __init__(self, idle_timeout: float, max_bytes: int = MAX_INBOX_BYTES) -> None:
+    Args:
+        idle_timeout: Seconds of silence that end a wait.
+        max_bytes: The size of the buffer.
+        busy_timeout: Seconds after which a wait ends although the node keeps sending busy notices.
+
+    Attributes:
+        is_node_busy: Whether the last message was a busy notice.
+    """
+
+    def __init__(self, idle_timeout: float, max_bytes: int = MAX_INBOX_BYTES, busy_timeout: float = math.inf) -> None:
+        self.is_node_busy = False
         self._idle_timeout = idle_timeout
+        self._busy_timeout = busy_timeout
+        self._notice_at = -math.inf
         self._free_bytes = max_bytes
         self._loop = asyncio.get_running_loop()
         self._messages: deque[Msg | None] = deque()
@@ -41,8 +60,12 @@ class Inbox:
         self._get_partial_bytes = get_partial_bytes
 
     def put(self, msg: Msg | None) -> None:
-        """Queue a message, or drop it if the inbox is full. None marks the end."""
+        """Queue a message, or drop it if the inbox is full. None marks the end. An empty message is a busy notice."""
         if msg is not None:
+            self.is_node_busy = not (msg.reply or msg.headers or msg.data)
+            if self.is_node_busy:
+                self._notice_at = self._loop.time()
+                return
             if len(msg.data) + MESSAGE_OVERHEAD > self._free_bytes:
                 return
             self._free_bytes -= len(msg.data) + MESSAGE_OVERHEAD
@@ -55,6 +78,7 @@ class Inbox:
 
         Raises:
             TimeoutError: No data arrived for `idle_timeout` seconds after this call.
+            NodeBusyError: Only busy notices arrived for `busy_timeout` seconds.
         """
         if not self._messages:
             await self._wait_for_message()
@@ -74,18 +98,27 @@ class Inbox:
 
         A delivery starts before its request is replied to, so on a slow link the reply can be queued behind megabytes.
         A node also handles a user's requests one by one. While `count_answered` grows, the node is working through its
-        queue, and a retry would only make the queue longer.
+        queue, and a retry would only make the queue longer. While busy notices arrive, a retry would discard the work
+        that the node has done.
 
         Raises:
-            TimeoutError: Nothing arrived for `idle_timeout` seconds.
+            TimeoutError: Nothing arrived for `idle_timeout` seconds, or the reply seems lost.
+            NodeBusyError: Only busy notices arrived for `busy_timeout` seconds.
         """
         task = asyncio.ensure_future(request)
         self._poll_activity()
         answered = 0
+        active_seconds = 0.0
+        active_at = self._loop.time()
         try:
             while not (await asyncio.wait({task}, timeout=self._idle_timeout))[0]:
-                if not self._poll_activity() and count_answered() == answered:
-                    raise TimeoutError
+                if self._poll_activity() or count_answered() != answered:
+                    active_at = self._loop.time()
+                    active_seconds += self._idle_timeout
+                    if active_seconds >= REPLY_TIMEOUT:
+                        raise TimeoutError
+                else:
+                    self._require_busy_notice(active_at)
                 answered = count_answered()
             return await task
         finally:
@@ -94,13 +127,24 @@ class Inbox:
     async def _wait_for_message(self) -> None:
         self._arrived.clear()
         self._poll_activity()
+        active_at = self._loop.time()
         while not self._messages:
             try:
                 async with asyncio.timeout(self._idle_timeout):
                     await self._arrived.wait()
             except TimeoutError:
-                if not self._poll_activity():
-                    raise
+                if self._poll_activity():
+                    active_at = self._loop.time()
+                else:
+                    self._require_busy_notice(active_at)
+
+    def _require_busy_notice(self, active_at: float) -> None:
+        """End a wait that has seen no data since the loop time `active_at`, unless the node has asked us to wait."""
+        now = self._loop.time()
+        if now - self._notice_at > self._idle_timeout:
+            raise TimeoutError
+        if now - active_at >= self._busy_timeout:
+            raise NodeBusyError
 
     def _poll_activity(self) -> bool:
         """Return whether any data arrived since the previous call."""

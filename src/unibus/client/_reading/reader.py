@@ -6,6 +6,7 @@ reported and skipped, so one sender cannot block a room. An invalid log stops th
 
 import asyncio
 import contextlib
+import math
 import secrets
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
@@ -25,7 +26,7 @@ from unibus.client._nats.connection import BrokerConnection, arrival_time, parse
 from unibus.client._reading.cursor import RESTORED, DeliveryReply, Opening, ReadCursor, RewindRange, Start
 from unibus.client._reading.decryptor import FRAME_ERRORS, DecryptedFrame, FrameDecryptor, check_publisher
 from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
-from unibus.client._reading.inbox import Inbox
+from unibus.client._reading.inbox import Inbox, NodeBusyError
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import is_explained_by_retention
 from unibus.client.messages import (
@@ -57,7 +58,7 @@ from unibus.model.numbering import MAX_NUMBER, Numbering
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
 
-OPEN_TIMEOUT = 60.0  # seconds to wait for the reply to a delivery request while frames are arriving
+OPEN_TIMEOUT = 86_400.0  # seconds; the inbox ends the wait for a delivery's reply as soon as the node falls silent
 MAX_REOPEN_DELAY = 1.0  # seconds
 
 
@@ -97,7 +98,8 @@ class RoomReader:
         queue_events: bool = False,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._cursor = ReadCursor(since, follow=follow)
+        replay_state = context.flusher.trust_store.get_replay_state(room)
+        self._cursor = ReadCursor(since, follow=follow, last_verified=replay_state.last_contiguous)
         self._follow = follow
         self._source = source
         self._iter_messages = partial(iter_frame_messages, queue_events=queue_events)
@@ -107,7 +109,6 @@ class RoomReader:
         self._replica = context.replica
         self._room = room
         self._on_rejected = on_rejected
-        replay_state = context.flusher.trust_store.get_replay_state(room)
         self._validator = FrameValidator(replay_state, replay_state.last_sequence if since is None else None, clock())
         self._decryptor = FrameDecryptor(context, room, self._validator)
         self._inbox = Inbox(IDLE_TIMEOUT)
@@ -160,7 +161,7 @@ class RoomReader:
         while True:
             deadline = deadline or self._outage_deadline()
             connection = await self._acquire(deadline)
-            self._inbox = Inbox(IDLE_TIMEOUT)
+            self._inbox = Inbox(IDLE_TIMEOUT, busy_timeout=math.inf if self._follow else self._context.api.timeout)
             if self._failure is not None:
                 raise copy(self._failure)
             try:
@@ -183,6 +184,8 @@ class RoomReader:
                             yield frame
                 if not connection.closed.is_set():
                     await asyncio.sleep(next(backoff))  # the node must not be able to cause a busy loop
+            except NodeBusyError:
+                raise self._timeout_error() from None
             except FrameMissingError:
                 # This node may be lagging. Try each node once before failing.
                 lagging_nodes += 1
@@ -204,9 +207,13 @@ class RoomReader:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
                     return await self._connections.acquire()
-        raise BrokerUnavailableError(
-            self._connections.diagnose(f"the room could not be read for {self._context.api.timeout:g} s")
-        )
+        raise self._timeout_error()
+
+    def _timeout_error(self) -> BrokerUnavailableError:
+        failure = f"the room could not be read for {self._context.api.timeout:g} s"
+        if self._inbox.is_node_busy and not self._connections.last_error:
+            return BrokerUnavailableError(f"{failure}, because the node is busy reading stored messages: try again")
+        return BrokerUnavailableError(self._connections.diagnose(failure))
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and raise unless a retry may succeed.

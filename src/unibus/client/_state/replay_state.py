@@ -189,6 +189,12 @@ class ReplayState:
         elif through > end:
             self._contiguous = (after, through)
 
+    @property
+    def last_contiguous(self) -> int:
+        """The frame after which this state alone reveals gaps and replays in every session, or 0."""
+        start, end = self._contiguous
+        return end if start < end else 0
+
     def mark_rejected(self, sequence: int) -> None:
         """Exclude a rejected frame, and everything before it, from the contiguous range."""
         self._contiguous = (max(self._contiguous[0], sequence), max(self._contiguous[1], sequence))

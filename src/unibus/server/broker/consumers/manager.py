@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
+import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
@@ -40,7 +41,7 @@ from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_last_before
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
+from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
 
 ReplyCallback = Callable[[bytes], Awaitable[None]]
 
@@ -89,7 +90,10 @@ class _PendingDeletion:
 
 
 class ConsumerManager:
-    """The deliveries of one session. `identity` is None outside a cluster."""
+    """The deliveries of one session. `identity` is None outside a cluster.
+
+    `is_standalone` says that a single nats-server, which belongs to this daemon, answers every request.
+    """
 
     def __init__(
         self,
@@ -100,6 +104,8 @@ class ConsumerManager:
         identity: NodeIdentity | None,
         on_delivery_rejected: DeliveryRejectedHook,
         check_replica: Callable[[str | None], Awaitable[None]],
+        *,
+        is_standalone: bool,
     ) -> None:
         self._conns = conns
         self._policy = policy
@@ -109,6 +115,7 @@ class ConsumerManager:
         self._check_replica = check_replica
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
+        self._is_standalone = is_standalone
         self._deletions: dict[str, _PendingDeletion] = {}
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -119,6 +126,8 @@ class ConsumerManager:
         self._open_rates = TokenBuckets(OPEN_RATE, OPEN_BURST, _MAX_TRACKED_USERS)
         self._seek_slots = asyncio.Semaphore(MAX_CONCURRENT_SEEKS)
         self._seek_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._opening_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+        """By user and room. Keeps a reader's retry from starting another scan while its first scan still runs."""
         self._consumer_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """By token. Keeps a deletion from overtaking the creation, and so from reporting a false success."""
 
@@ -186,6 +195,12 @@ class ConsumerManager:
             if delivery.token in stalled or (delivery.room == room and delivery.token not in past_end)
         ]
 
+    async def send_busy_notices(self) -> None:
+        """Ask all readers to keep waiting, including those whose delivery is still being opened."""
+        with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
+            for delivery in list(self._registry):
+                await self._conns.core.publish(subjects.delivery(delivery.user, delivery.token))
+
     def has_pending_revocation(self, user: str) -> bool:
         """Return whether a revoked delivery of `user` may still be active."""
         return any(deletion.revoked and deletion.delivery.user == user for deletion in self._deletions.values())
@@ -244,7 +259,9 @@ class ConsumerManager:
         self._registry.add(delivery)
         self._opening[delivery] = False
         try:
-            return await self._start_delivery(request)
+            async with self._wait_for_turn(delivery):
+                self._check_open(delivery)  # a later retry may have replaced this request
+                return await self._start_delivery(request)
         except BaseException as error:
             self._registry.remove(delivery.token)
             # Any error but a broker failure may mean that the reader has lost access.
@@ -254,6 +271,11 @@ class ConsumerManager:
         finally:
             del self._opening[delivery]
 
+    def _wait_for_turn(self, delivery: registry.Delivery) -> contextlib.AbstractAsyncContextManager[None]:
+        if self._identity is not None:
+            return contextlib.nullcontext()  # a retry must not wait for a request that an election has lost
+        return self._opening_locks.setdefault((delivery.user, delivery.room), asyncio.Lock())
+
     async def _start_delivery(self, request: registry.DeliveryRequest) -> dict[str, object]:
         """Make JetStream push the room's frames to the reader, and return the response."""
         delivery = request.delivery
@@ -262,11 +284,12 @@ class ConsumerManager:
         state = await rooms_stream.fetch_state(self._conns)
         numbering = state.numbering
         after, response = await self._find_start(request, numbering, state.last)
+        start = await self._skip_other_rooms(delivery.room, numbering.sequence(after), state)
 
         # 2. Create the consumer.
         async with self._consumer_locks.setdefault(delivery.token, asyncio.Lock()):
             self._check_open(delivery)  # a consumer starts delivering at once
-            after_sequence = max(numbering.sequence(after), self.hidden_until(delivery.room))
+            after_sequence = max(start, self.hidden_until(delivery.room))
             info = await self._create_consumer(delivery, after_sequence)
 
         # 3. Check the consumer's replica. Damage on disk cannot affect a reader who wants only new messages.
@@ -299,6 +322,17 @@ class ConsumerManager:
                     after, fields = await self._resume(request.checkpoint, after, numbering, last_sequence)
                     response |= fields
         return after, response
+
+    async def _skip_other_rooms(self, room: str, after: int, state: StreamState) -> int:
+        """Return the end of the stream if `room` has no frame after the sequence `after`, and otherwise `after`.
+
+        To create a consumer, nats-server reads from the consumer's start to the nearer end of the store. `state` must
+        be older than this call, so that a frame that arrives meanwhile is delivered. In a cluster, a deposed leader
+        could report an old frame as the room's last, and the reader would miss the newer frames.
+        """
+        if not self._is_standalone or not state.first <= after < state.last:
+            return after
+        return after if await seek.has_frames_after(self._conns, room, after) else state.last
 
     async def _create_consumer(self, delivery: registry.Delivery, after_sequence: int) -> dict[str, object]:
         """Create the delivery's consumer and return JetStream's consumer info."""

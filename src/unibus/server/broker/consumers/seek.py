@@ -11,7 +11,7 @@ import nats.errors
 from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
 from unibus.server.broker.consumers.registry import Rewind
-from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, scan_frames_after, search_start
+from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, find_newest, scan_frames_after, search_start
 from unibus.server.broker.system_connections import SystemConnections
 
 MAX_MEASURED_FRAMES = 1_000
@@ -23,6 +23,14 @@ async def find_last(conns: SystemConnections, room: str) -> int:
     """Ask the stream's leader for the sequence of the room's last frame, which is 0 if there is none."""
     message = await conns.scan_js.get_message(STREAM, subject=room_messages(room))
     return 0 if message is None else message.sequence
+
+
+async def has_frames_after(conns: SystemConnections, room: str, after: int) -> bool:
+    """Return False only if the room certainly has no frame after the sequence `after`. This reads one block."""
+    if (newest := await find_newest(conns, room)) is not None:
+        return newest.sequence > after
+    # nats-server gives the same answer for an empty room and for a block that it cannot read.
+    return bool((await conns.js.list_subjects(STREAM, room_messages(room))).counts)
 
 
 async def find_stored_at(conns: SystemConnections, sequence: int) -> int | None:

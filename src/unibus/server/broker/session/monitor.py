@@ -1,14 +1,15 @@
 """Polls a running nats-server for its status and its cluster's state."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.cluster.monitor import ClusterMonitor
+from unibus.server.broker.consumers.registry import IDLE_HEARTBEAT_INTERVAL
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.status import NatsStatus, count_received_bytes, fetch_status
-from unibus.server.broker.session.stall import STALLED, StallTracker
+from unibus.server.broker.session.stall import MIN_READ_BYTES, STALLED, StallTracker
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -95,6 +96,18 @@ class NatsMonitor:
                 raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
                 await asyncio.sleep(self.cluster.interval)
+
+    async def watch_reads(self, on_reading: Callable[[], Awaitable[None]]) -> None:
+        """Call `on_reading` in place of each idle heartbeat that a long read may have held up, until cancelled.
+
+        Readers would otherwise open new deliveries, and each new delivery could start another long read. Heavy traffic
+        also counts as reading, which is harmless here.
+        """
+        while True:
+            before = self.context.backend.count_bytes_read()
+            await asyncio.sleep(IDLE_HEARTBEAT_INTERVAL)
+            if self.context.backend.count_bytes_read() - before >= MIN_READ_BYTES:
+                await on_reading()
 
     async def _record_timeout(self) -> bool:
         """Return whether nats-server must be restarted."""

@@ -162,7 +162,14 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
-        conns, context.policy, options.mode, log, identity, context.hooks.on_delivery_rejected, scrubber.check_readable
+        conns,
+        context.policy,
+        options.mode,
+        log,
+        identity,
+        context.hooks.on_delivery_rejected,
+        scrubber.check_readable,
+        is_standalone=options.is_standalone,
     )
     scope.on_close(consumers.close)
     await consumers.start()
@@ -187,6 +194,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     scope.tasks.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
     if options.is_standalone:
         scope.tasks.spawn(ingest.run_group_commit(), "group commit")
+        scope.tasks.spawn(monitor.watch_reads(consumers.send_busy_notices), "busy notices")
     await ingest.start()
 
     if context.peers is not None:

@@ -25,7 +25,7 @@ BUS_PATH = "/bus"
 """Where clients find the node, below the server's address."""
 SHADOWED_ROOMS = frozenset({"api", "bus", "static"})
 """Some paths below these names belong to the interface or the node, and never reach the gateway."""
-RECOVERY_TIMEOUT = 3600.0
+RECOVERY_TIMEOUT = 6 * 3600.0
 """Seconds for nats-server to recover its store. Killing it earlier only starts the recovery again."""
 NODE_START_TIMEOUT = RECOVERY_TIMEOUT + 300
 """Seconds for a node to start. Its systemd units have the same `TimeoutStartSec`."""

@@ -179,7 +179,13 @@ class Broker:
 
     async def read_latest(self, user: str, room: str, senders: Sequence[str]) -> tuple[list[LatestFrame], int]:
         """Return the last frames of the first `senders`, and the number of senders that were looked up."""
-        return await self.supervisor.running().latest.read_page(user, room, senders)
+        session = self.supervisor.running()
+        try:
+            return await session.latest.read_page(user, room, senders)
+        except BrokerUnavailableError as error:
+            if isinstance(error.__cause__, TimeoutError) and not session.conns.lost.done():
+                raise BrokerUnavailableError("the node is busy, and could not read the messages: try again") from error
+            raise
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
         """Notify `users` of a new record, each with their own sealed key."""

@@ -28,6 +28,9 @@ _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 _BYTES_READ = re.compile(r"rchar: (\d+)")  # unlike `read_bytes`, this counts on every file system
 _POLL_INTERVAL = 0.005
 _PROGRESS_INTERVAL = 30.0
+IDLE_RECOVERY_TIMEOUT = 3600.0
+"""Seconds for which a starting nats-server may read nothing."""
+_MIN_PROGRESS_BYTES = 2**20
 _MIN_MEMORY_LIMIT = 256 * 2**20
 _MAX_LINE_BYTES = 8192
 _MAX_LOGGED_LENGTH = 500
@@ -118,20 +121,24 @@ class NatsProcess:
             port: That listener's port, from `reserve_port`.
 
         Raises:
-            BrokerUnavailableError: nats-server exited first, or exceeded `RECOVERY_TIMEOUT`.
+            BrokerUnavailableError: nats-server exited first, stopped reading, or exceeded `RECOVERY_TIMEOUT`.
         """
         loop = asyncio.get_running_loop()
         started_at = loop.time()
         next_report = _PROGRESS_INTERVAL
+        bytes_read = 0
+        deadline = IDLE_RECOVERY_TIMEOUT
         while not is_listening(host, port):
             await asyncio.wait([self.exited], timeout=_POLL_INTERVAL)
             if self.exited.done():
                 raise BrokerUnavailableError(self.exited.result())
             elapsed = loop.time() - started_at
-            if elapsed >= RECOVERY_TIMEOUT:
+            if (total := self.count_bytes_read()) >= bytes_read + _MIN_PROGRESS_BYTES:
+                bytes_read = total
+                deadline = min(elapsed + IDLE_RECOVERY_TIMEOUT, RECOVERY_TIMEOUT)
+            if elapsed >= deadline:
                 raise BrokerUnavailableError(
-                    f"nats-server did not recover its store within {RECOVERY_TIMEOUT:.0f} s: "
-                    "check this machine's load and disk"
+                    f"nats-server did not recover its store within {deadline:.0f} s: check this machine's load and disk"
                 )
             if elapsed >= next_report:
                 self._log.warning("waiting for nats-server to recover its store", seconds=round(elapsed))

@@ -10,6 +10,7 @@ applied. Deletions are Raft entries, so a message that the peer still delivers w
 import asyncio
 import contextlib
 import secrets
+import time
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -241,13 +242,14 @@ class _Replica:
         return readable, max(0, before.messages - deleted_meanwhile - delivered)
 
     async def _fetch(self, consumer: str) -> list[Msg]:
+        retry_until = time.monotonic() + _READ_TIMEOUT
         try:
-            async with asyncio.timeout(_READ_TIMEOUT):
+            async with asyncio.timeout(self.conns.scan_timeout(_READ_TIMEOUT)):
                 while True:
                     batch, status = await self._request_batch(consumer)
                     if status is None or status in _END_OF_STREAM:
                         return batch
-                    if status != _NO_RESPONDERS:
+                    if status != _NO_RESPONDERS or time.monotonic() > retry_until:
                         raise self._unavailable(f"interrupted the scrub with status {status}")
                     # A new consumer's subscription reaches the other nodes after its creation is confirmed.
                     await asyncio.sleep(_POLL_INTERVAL)
@@ -291,7 +293,7 @@ class _Replica:
                 headers_only=True,
                 mem_storage=True,
                 num_replicas=1,
-                inactive_threshold=_CONSUMER_IDLE_TIMEOUT,
+                inactive_threshold=self.conns.scan_timeout(_CONSUMER_IDLE_TIMEOUT),
             )
             placed_here = self._is_host_of(await js.add_consumer(stream, config))
             if placed_here:

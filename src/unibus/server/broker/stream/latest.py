@@ -83,7 +83,7 @@ class LatestFrames:
     async def _look_up(self, room: str, sender: str, numbering: Numbering) -> LatestFrame | None:
         # `get_message` would parse the headers, which a sender may have malformed.
         query = {"last_by_subj": room_messages(room, sender)}
-        response = await self._conns.scan_js.request_or_none(f"STREAM.MSG.GET.{STREAM}", query)
+        response = await self._conns.js.request_or_none(f"STREAM.MSG.GET.{STREAM}", query)
         if response is None:
             return None
         message = response["message"]

@@ -15,6 +15,7 @@ from typing import BinaryIO
 import nats.errors
 
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
+from unibus._machine.server_layout import RECOVERY_TIMEOUT
 from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.settings.options import BrokerOptions
@@ -26,7 +27,7 @@ from unibus.server.services.interfaces import StreamState
 CHUNK_BYTES = 128 * 1024
 CHUNK_TIMEOUT = 60.0
 """Seconds to wait for a chunk, or for its acknowledgement."""
-RESTORE_TIMEOUT = 3600.0
+RESTORE_TIMEOUT = RECOVERY_TIMEOUT
 """Seconds that nats-server has to build the stream from the uploaded snapshot."""
 SETTLE_TIMEOUT = 5.0
 """Seconds until a new stream in a cluster reports its full contents."""
@@ -53,7 +54,7 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
             request = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK_BYTES}
             state = rooms_stream.parse_snapshot_state(await conns.js.request(f"STREAM.SNAPSHOT.{STREAM}", request))
             with path.open("xb") as file:
-                while (chunk := await chunks.next_msg(timeout=CHUNK_TIMEOUT)).data:
+                while (chunk := await chunks.next_msg(timeout=conns.scan_timeout(CHUNK_TIMEOUT))).data:
                     await asyncio.to_thread(file.write, chunk.data)
                     if chunk.reply:  # only some chunks need an acknowledgement
                         await conns.core.publish(chunk.reply)

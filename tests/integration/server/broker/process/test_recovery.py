@@ -1,17 +1,20 @@
 """A nats-server that needs long to recover its store, during which it does not listen."""
 
 import asyncio
+import itertools
 import re
 from collections.abc import Coroutine
 from pathlib import Path
 
 import pytest
 
+from tests.support.broker.blocks import BLOCK_BYTES
 from tests.support.broker.harness import LogRecorder, TablePolicy, build_broker
 from tests.support.polling import eventually
 from unibus._errors import StartupError
 from unibus._machine.server_layout import NODE_START_TIMEOUT, RECOVERY_TIMEOUT
 from unibus.server.broker.process import binary
+from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.temporary import temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.daemon.sd_notify import STALL_TIMEOUT
@@ -70,8 +73,25 @@ def test_broker_waits_and_says_why(server: SlowServer) -> None:
 
 
 def test_broker_gives_up_in_the_end(server: SlowServer) -> None:
-    with pytest.raises(StartupError, match="did not recover its store within 3600 s"):
+    with pytest.raises(StartupError, match=r"did not recover its store within 360\d s"):
         asyncio.run(server.run(start_broker(server.options, LogRecorder()), 3600))
+
+
+@pytest.fixture
+def still_reading(monkeypatch: pytest.MonkeyPatch) -> None:
+    totals = itertools.count(step=BLOCK_BYTES)
+    monkeypatch.setattr(NatsProcess, "count_bytes_read", lambda _: next(totals))
+
+
+@pytest.mark.usefixtures("still_reading")
+def test_broker_waits_for_hours_while_nats_server_reads(server: SlowServer) -> None:
+    asyncio.run(server.run(start_broker(server.options, LogRecorder()), 5 * 3600))
+
+
+@pytest.mark.usefixtures("still_reading")
+def test_broker_gives_up_although_nats_server_reads(server: SlowServer) -> None:
+    with pytest.raises(StartupError, match="did not recover its store within 21600 s"):
+        asyncio.run(server.run(start_broker(server.options, LogRecorder()), RECOVERY_TIMEOUT))
 
 
 def test_temporary_server_waits(server: SlowServer) -> None:

@@ -24,6 +24,7 @@ from unibus.server.broker.ingest.overload import OVERLOADED
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.status import NatsStatus
 from unibus.server.broker.session.services import NatsSession
+from unibus.server.broker.session.stall import STALLED
 from unibus.server.broker.session.supervisor import NatsSupervisor
 from unibus.server.broker.stream import erasure, rooms_stream
 from unibus.server.services.interfaces import (
@@ -155,6 +156,8 @@ class Broker:
             problems.append(QUOTA_EXCEEDED)
         if session and session.ingest.is_overloaded:
             problems.append(OVERLOADED)
+        if session and up and session.monitor.stall.is_reading:
+            problems.append(STALLED)
         return [problem for problem in problems if problem]
 
     async def list_connections(self, nodes: Collection[str]) -> ConnectionList:
@@ -176,7 +179,13 @@ class Broker:
 
     async def read_latest(self, user: str, room: str, senders: Sequence[str]) -> tuple[list[LatestFrame], int]:
         """Return the last frames of the first `senders`, and the number of senders that were looked up."""
-        return await self.supervisor.running().latest.read_page(user, room, senders)
+        session = self.supervisor.running()
+        try:
+            return await session.latest.read_page(user, room, senders)
+        except BrokerUnavailableError as error:
+            if isinstance(error.__cause__, TimeoutError) and not session.conns.lost.done():
+                raise BrokerUnavailableError("the node is busy, and could not read the messages: try again") from error
+            raise
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
         """Notify `users` of a new record, each with their own sealed key."""
@@ -253,7 +262,7 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
 
 def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
     """Return the codes of the reasons that the broker may currently report."""
-    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded"}
+    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded", STALLED: "overloaded"}
     if storage_problem:
         codes[storage_problem] = "messages-unwritable"
     if session:

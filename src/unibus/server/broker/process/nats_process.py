@@ -25,8 +25,12 @@ from unibus.server.services.limits.log_throttle import LogThrottle
 _LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 """The prefix of a line about a client. Captures the client's address."""
+_BYTES_READ = re.compile(r"rchar: (\d+)")  # unlike `read_bytes`, this counts on every file system
 _POLL_INTERVAL = 0.005
 _PROGRESS_INTERVAL = 30.0
+IDLE_RECOVERY_TIMEOUT = 3600.0
+"""Seconds for which a starting nats-server may read nothing."""
+_MIN_PROGRESS_BYTES = 2**20
 _MIN_MEMORY_LIMIT = 256 * 2**20
 _MAX_LINE_BYTES = 8192
 _MAX_LOGGED_LENGTH = 500
@@ -94,6 +98,15 @@ class NatsProcess:
         """The process id."""
         return self._process.pid
 
+    def count_bytes_read(self) -> int:
+        """Return the total that the process has read from files and sockets, or 0 if the kernel does not say."""
+        try:
+            counters = Path(f"/proc/{self.pid}/io").read_text()
+        except OSError:
+            return 0
+        match = _BYTES_READ.search(counters)
+        return int(match[1]) if match else 0
+
     def reload(self) -> None:
         """Signal nats-server to reload its configuration and certificates, without waiting for it."""
         if not self.exited.done():
@@ -108,20 +121,24 @@ class NatsProcess:
             port: That listener's port, from `reserve_port`.
 
         Raises:
-            BrokerUnavailableError: nats-server exited first, or exceeded `RECOVERY_TIMEOUT`.
+            BrokerUnavailableError: nats-server exited first, stopped reading, or exceeded `RECOVERY_TIMEOUT`.
         """
         loop = asyncio.get_running_loop()
         started_at = loop.time()
         next_report = _PROGRESS_INTERVAL
+        bytes_read = 0
+        deadline = IDLE_RECOVERY_TIMEOUT
         while not is_listening(host, port):
             await asyncio.wait([self.exited], timeout=_POLL_INTERVAL)
             if self.exited.done():
                 raise BrokerUnavailableError(self.exited.result())
             elapsed = loop.time() - started_at
-            if elapsed >= RECOVERY_TIMEOUT:
+            if (total := self.count_bytes_read()) >= bytes_read + _MIN_PROGRESS_BYTES:
+                bytes_read = total
+                deadline = min(elapsed + IDLE_RECOVERY_TIMEOUT, RECOVERY_TIMEOUT)
+            if elapsed >= deadline:
                 raise BrokerUnavailableError(
-                    f"nats-server did not recover its store within {RECOVERY_TIMEOUT:.0f} s: "
-                    "check this machine's load and disk"
+                    f"nats-server did not recover its store within {deadline:.0f} s: check this machine's load and disk"
                 )
             if elapsed >= next_report:
                 self._log.warning("waiting for nats-server to recover its store", seconds=round(elapsed))

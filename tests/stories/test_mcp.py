@@ -9,6 +9,7 @@ from tests.stories.helpers import create_room, invite
 from tests.support import forkserver
 from tests.support.cli import COMMAND_TIMEOUT, CliUser
 from tests.support.cli_devices import history
+from tests.support.polling import wait_until
 
 
 def test_agent_converses_in_its_room_and_reaches_no_other(alice: CliUser) -> None:
@@ -17,6 +18,10 @@ def test_agent_converses_in_its_room_and_reaches_no_other(alice: CliUser) -> Non
     create_room(alice, "payroll", "assistant")
 
     with start_mcp(assistant, "--room", "builds") as agent:
+        # The command connects in the background. Until then, its tools report an error.
+        listing = wait_until(lambda: agent.call_tool("list_rooms").get("structuredContent"))
+        assert [room["name"] for room in listing["rooms"]] == ["builds"]
+
         alice.run_ok("send", "builds", "why is main red?")
         [question] = agent.call_tool("wait_for_message", room="builds")["structuredContent"]["messages"]
         agent.call_tool("send_message", room="builds", text="a test timed out")

@@ -19,7 +19,6 @@ from urllib.parse import ParseResult
 
 from nats.aio.client import DEFAULT_BUFFER_SIZE, DEFAULT_FLUSH_TIMEOUT, Srv, __version__
 from nats.aio.client import Client as Nats
-from nats.aio.subscription import Subscription
 from nats.aio.transport import TcpTransport, Transport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
@@ -51,6 +50,7 @@ class StrictParser(Parser):
         super().__init__(client)
         self._keep_order = ordered
         self._last_sid = 0
+        self.received_bytes = 0
 
     def reset(self) -> None:
         """Reset the parser for a new connection."""
@@ -65,6 +65,7 @@ class StrictParser(Parser):
         """
         buffer: bytearray = self.buf
         buffer += data
+        self.received_bytes += len(data)
         if data:
             self.nc._pings_outstanding = 0  # any data proves liveness; on a slow link the PONG is queued behind it
         operations = 0
@@ -94,12 +95,6 @@ class StrictParser(Parser):
                     self._last_sid = sid
                     await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
                 await self.nc._process_msg(sid, subject, reply, payload, _clean_headers(raw_headers))
-
-    def partial_bytes(self, sid: int) -> int:
-        """Return the buffered size of an incomplete message for subscription `sid`."""
-        if self._pending_message is not None and self._pending_message[0] == sid:
-            return len(self.buf)
-        return 0
 
     async def _handle_line(self, line: bytes) -> None:
         client = self.nc
@@ -279,12 +274,10 @@ class HardenedClient(Nats):
             await super().flush(timeout)  # the socket is full, and the buffer follows this PING
         await super().flush(timeout)
 
-    def partial_bytes(self, subscription: Subscription) -> int:
-        """Return how many bytes of the subscription's next message have arrived.
-
-        A growing number shows that a link is slow rather than dead.
-        """
-        return self._parser.partial_bytes(subscription._id)
+    @property
+    def received_bytes(self) -> int:
+        """All bytes that have arrived, including those of an incomplete message."""
+        return self._parser.received_bytes
 
     def use_transport(self, transport: Transport) -> None:
         """Make `connect` use `transport`. nats-py's own WebSocket has no size limit and ignores proxies."""

@@ -89,6 +89,11 @@ class Remedy(Enum):
         page="{failure}",
         hosted=_UNAVAILABLE,
     )
+    ALLOW_MORE_TIME = Wording(
+        terminal="{failure}; the network connection seems slow: allow more time, or transfer less at once",
+        page="{failure}; the network connection seems slow",
+        hosted=_UNAVAILABLE,
+    )
     CHECK_BEFORE_RESENDING = Wording(
         terminal="{failure}; run `unibus health`, and check the room before sending it again",
         page="{failure}; check the room before sending it again",

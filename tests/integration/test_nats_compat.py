@@ -388,10 +388,7 @@ UPSTREAM_NAMES: dict[type, dict[str, str]] = {
         "_transport": "test_disconnect_during_publish_calls_closed_callback",
         "_transport_encrypted": "test_reconnect_uses_tls",
     },
-    Subscription: {
-        "_id": "test_slow_download_does_not_reconnect",
-        "_stop_processing": "test_interrupted_close_leaves_no_task",
-    },
+    Subscription: {"_stop_processing": "test_interrupted_close_leaves_no_task"},
     TcpTransport: {"_io_writer": "test_tls_close_is_quiet_without_filtering_the_hosts_log"},
 }
 OWN_NAMES = {

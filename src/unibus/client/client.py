@@ -286,7 +286,8 @@ async def connect(
         state: A file for the pinned bus id, verified log heads and replay state. Defaults to a file next to the
             identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
             this connection, and every connection downloads the whole history of users and members.
-        timeout: Seconds per control plane call, including retries. `history` also waits this long during an outage.
+        timeout: Seconds per control plane call, including retries, plus a second for each 16 KiB that the call
+            transfers. `history` also waits this long during an outage.
         send_timeout: A message fails once the bus has stored nothing for this many seconds. A published frame is
             retried for at most five minutes.
         on_first_contact: Called with the bus id when it is trusted on first use.
@@ -439,6 +440,11 @@ def recovery_sealing_key(client: Client) -> bytes | None:
 def reuse_logs(client: Client, seconds: float) -> None:
     """Let the calls of one command share a sync of a log for this long."""
     client._context.replica.max_age = seconds  # noqa: SLF001 - a method would be public API
+
+
+def is_link_slow(client: Client) -> bool:
+    """Return whether the client's replies are waiting behind a slow upload or download."""
+    return client._context.connections.is_slow  # noqa: SLF001 - a method would be public API
 
 
 def connect_early(client: Client, room: str) -> None:

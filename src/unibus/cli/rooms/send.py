@@ -393,6 +393,8 @@ async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[],
 
 async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
     """Return the problems that the node's health endpoint reports, or else why NATS is unreachable."""
+    if _facade.is_link_slow(client):
+        return "the network connection seems slow"
     try:
         health = await _facade.fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
     except UnibusError as error:

@@ -4,13 +4,14 @@ An upload fails after `STALL_TIMEOUT` seconds without progress, or if the node r
 """
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import AsyncGenerator
 
 import aiohttp
 from yarl import URL
 
-from unibus._errors import ProxyTimeoutError, UnreachableError, UploadConflictError
+from unibus._errors import ProxyTimeoutError, RequestTimeoutError, UnreachableError, UploadConflictError
 from unibus._util.tasks import backoff_delays, cancel_tasks, resolve_future
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
@@ -19,15 +20,16 @@ from unibus.client._http.session import PrehashedBody
 from unibus.client.values import TransferProgress
 from unibus.errors import NotFoundError, TooLargeError, UnibusError, VerificationError
 from unibus.model.api.schemas import MAX_REQUEST_BYTES, BlobBegin, UploadView
+from unibus.model.api.transfer import max_transfer_seconds
 
 STALL_TIMEOUT = 60.0
 MAX_DATA_LOSSES = 3
 """How often the node may lose acknowledged data. Without a limit it could make an upload run forever."""
-PART_SECONDS = 330.0
+PART_SECONDS = 74.0 + max_transfer_seconds(FIRST_PART_SIZE)
 """The node's own timeout for a part, plus time for a slow disk to sync it."""
 PART_TIMEOUT = aiohttp.ClientTimeout(total=PART_SECONDS, sock_connect=10.0)
 SLICE_SIZE = MAX_REQUEST_BYTES
-"""Bytes per request after a proxy has rejected a whole part."""
+"""Bytes per request after a proxy has rejected a whole part, or a slow link has failed during one."""
 
 _BINARY_HEADERS = {"Content-Type": "application/octet-stream"}
 
@@ -48,16 +50,16 @@ class BlobUploader:
         self._max_unacked = MAX_UNACKED_PARTS
         self._sliced = False
         self._stall_timeout = STALL_TIMEOUT
+        self._progressed_at = 0.0
 
     async def send(self) -> str:
         """Upload all parts and return the blob id. See `Room.put_blob` for the errors."""
-        loop = asyncio.get_running_loop()
-        progressed_at = loop.time()
+        self._progressed_at = time.monotonic()
         acked_offset = 0
         losses = 0
         backoff = backoff_delays()
         while True:
-            offset = await self._start_with_retry(progressed_at + self._stall_timeout)
+            offset = await self._start_with_retry(self._progressed_at + self._stall_timeout)
             if offset < acked_offset:
                 losses += 1
                 if losses > MAX_DATA_LOSSES:
@@ -65,26 +67,32 @@ class BlobUploader:
                         "the node repeatedly lost acknowledged parts of this upload; run `unibus health`"
                     )
             if offset != acked_offset:
-                progressed_at = loop.time()
+                self._progressed_at = time.monotonic()
                 acked_offset = offset
                 backoff = backoff_delays()
             try:
                 async for part_end in self._send_from(offset):
-                    progressed_at = loop.time()
+                    self._progressed_at = time.monotonic()
                     acked_offset = part_end
                     backoff = backoff_delays()
             except UnibusError as error:
-                if not self._prepare_retry(error) or loop.time() - progressed_at > self._stall_timeout:
+                if not self._prepare_retry(error) or self._is_stalled():
                     raise
                 await asyncio.sleep(next(backoff))
             else:
                 return await asyncio.to_thread(self._parts.compute_id)
 
+    def _is_stalled(self) -> bool:
+        return time.monotonic() - self._progressed_at > self._stall_timeout
+
     def _prepare_retry(self, error: UnibusError) -> bool:
         """Adapt to a failure, and return whether the upload can be resumed."""
-        if isinstance(error, TooLargeError) and not self._sliced:
+        # On a slow link, a part takes longer than the stall timeout. Slices show progress, and a failure loses less.
+        is_slow = self._is_stalled() and isinstance(error, UnreachableError | RequestTimeoutError)
+        if not self._sliced and (isinstance(error, TooLargeError) or (is_slow and self._parts.size > SLICE_SIZE)):
             self._sliced = True
             self._max_unacked = 0
+            self._progressed_at = time.monotonic()
             return True
         if isinstance(error, ProxyTimeoutError):  # a node that has restarted may still be hashing the upload
             self._stall_timeout = PART_SECONDS
@@ -99,7 +107,7 @@ class BlobUploader:
                 return await self._start()
             except UnreachableError:
                 self._api.check_open()
-                if asyncio.get_running_loop().time() > deadline:
+                if time.monotonic() > deadline:
                     raise
 
     async def _start(self) -> int:
@@ -150,6 +158,7 @@ class BlobUploader:
             ):
                 offset += SLICE_SIZE
                 data = data[SLICE_SIZE:]
+            self._progressed_at = time.monotonic()
         target = self._path % {"offset": str(offset), "prefix_digest": part.running_hash}
         body = PrehashedBody(data, lambda: resolve_future(body_sent, None))
         async with self._api.stream("PATCH", target, headers=_BINARY_HEADERS, timeout=PART_TIMEOUT, prehashed=body):

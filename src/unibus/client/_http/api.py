@@ -21,7 +21,14 @@ from yarl import URL
 from unibus._errors import LogRolledBackError, NonceReplayedError, ServerTimeoutError, UnreachableError, WrongBusError
 from unibus._remedies import Advice, Remedy
 from unibus.client._http.bus_id import uninitialized_node_error
-from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
+from unibus.client._http.failover import (
+    CONNECT_TIMEOUT,
+    READ_TIMEOUT,
+    FailureKind,
+    RequestDeadline,
+    RetryState,
+    classify_failure,
+)
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
@@ -50,7 +57,7 @@ from unibus.model.api.schemas import (
 if TYPE_CHECKING:
     from unibus.model.api.health import Health
 
-DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries
+DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries; see `RequestDeadline`
 WAIT_NOTICE_DELAY = 1.0  # seconds of failover after which the cause is logged
 MAX_VIEW_AGE = 5.0  # seconds for which `locate` may reuse the response to `get_bus`
 JSON_HEADERS = {"Content-Type": "application/json"}
@@ -279,13 +286,16 @@ class ControlApi:
 
         An error raised by `check` counts as a failure of the responding node. `pinned_node` disables failover.
         """
+        deadline = RequestDeadline(self.timeout, len(body))
 
         async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> Model:
-            response = await self._call_node(node, model, method, path, body, headers or {}, timeout=timeout)
+            response = await self._call_node(
+                node, model, method, path, body, headers or {}, timeout=timeout, on_received=deadline.extend
+            )
             check(response)
             return response
 
-        return await self._with_failover(attempt, pinned_node, is_read=method == "GET")
+        return await self._with_failover(attempt, pinned_node, deadline, is_read=method == "GET")
 
     @asynccontextmanager
     async def stream(
@@ -324,28 +334,26 @@ class ControlApi:
         self,
         attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]],
         pinned_node: URL | None = None,
+        deadline: RequestDeadline | None = None,
         *,
         is_read: bool = False,
     ) -> T:
         nodes = self.nodes if pinned_node is None else NodePool([pinned_node])
         retries = RetryState(nodes, is_read=is_read)
+        deadline = deadline or RequestDeadline(self.timeout)
         try:
-            async with asyncio.timeout(self.timeout) as deadline:
+            async with deadline.timeout:
                 while True:
                     self._session.require_open()
                     node = nodes.current
-                    timeout = None
-                    if nodes.can_fail_over:
-                        timeout = aiohttp.ClientTimeout(
-                            sock_connect=CONNECT_TIMEOUT * retries.timeout_factor,
-                            sock_read=READ_TIMEOUT * retries.timeout_factor,
-                        )
+                    timeout = deadline.socket_timeouts(nodes, retries.timeout_factor)
+                    deadline.start_attempt()
                     try:
                         await self._verify_node(node)
                         return await self._attempt(attempt, node, timeout)
                     except UnibusError as error:
                         delay = retries.record_failure(node, error)
-                        remaining = (deadline.when() or 0) - asyncio.get_running_loop().time()
+                        remaining = deadline.remaining
                         if delay is None or delay > remaining:
                             raise (retries.best_error or error) from None
                         if nodes.can_fail_over:
@@ -407,11 +415,12 @@ class ControlApi:
         *,
         timeout: aiohttp.ClientTimeout | None,
         signed: bool = True,
+        on_received: Callable[[int], None] = lambda _: None,
     ) -> Model:
         headers = {**(extra_headers or {}), **JSON_HEADERS} if body else extra_headers
         bus = self.bus if signed else None
         async with self._session.request(node, method, path, body, headers, bus=bus, timeout=timeout) as response:
-            content = await read_body(response)
+            content = await read_body(response, on_received)
             if response.headers.get("Connection", "").lower() == "close":
                 self.nodes.demote(node)  # the node is shutting down
         try:

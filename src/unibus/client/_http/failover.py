@@ -4,8 +4,10 @@ Transient errors are retried until the timeout: on the next node immediately, wi
 that is specific to a node is raised once all nodes have failed that way. Any other error is final.
 """
 
+import asyncio
 from enum import Enum
 
+import aiohttp
 from yarl import URL
 
 from unibus._errors import (
@@ -21,11 +23,14 @@ from unibus._errors import (
 from unibus._util.tasks import backoff_delays
 from unibus.client._http.nodes import NodePool
 from unibus.errors import CertificateRejectedError, RateLimitedError, UnavailableError, UnibusError, VerificationError
+from unibus.model.api.transfer import max_transfer_seconds
 
 CONNECT_TIMEOUT = 2.0
 """Seconds to connect to one node in the first round of failover, doubled in each later round."""
 READ_TIMEOUT = 4.0
 """Seconds to wait for data from one node in the first round of failover, doubled in each later round."""
+LOST_RESPONSE_TIMEOUT = 75.0
+"""Seconds to wait for data from the only node after a request without a body. A node responds within 60 s."""
 MAX_ROUND_DELAY = 0.5
 """Maximum seconds between rounds. It is short so that clients notice the end of a leader election quickly."""
 
@@ -58,6 +63,45 @@ def classify_failure(error: UnibusError) -> FailureKind:
     if isinstance(error, UnavailableError):
         return FailureKind.TRANSIENT
     return FailureKind.NODE_FAULT if http_status(error) >= 500 else FailureKind.FINAL
+
+
+class RequestDeadline:
+    """Limits one request and its retries to `seconds`, plus the time for the current attempt's bodies on a slow link.
+
+    Attributes:
+        timeout: Enforces the deadline in an `async with` block.
+    """
+
+    def __init__(self, seconds: float, body_size: int = 0) -> None:
+        self._expires_at = asyncio.get_running_loop().time() + seconds
+        self._body_size = body_size
+        self._transferred_bytes = 0
+        self.timeout = asyncio.timeout_at(self._expires_at)
+
+    @property
+    def remaining(self) -> float:
+        """The seconds that are left for further attempts."""
+        return self._expires_at - asyncio.get_running_loop().time()
+
+    def start_attempt(self) -> None:
+        """Allow time for the request's body, and take back the time that an earlier attempt has gained."""
+        self._transferred_bytes = 0
+        self.extend(self._body_size)
+
+    def extend(self, size: int) -> None:
+        """Allow time for `size` more bytes."""
+        self._transferred_bytes += size
+        if not self.timeout.expired():
+            self.timeout.reschedule(self._expires_at + max_transfer_seconds(self._transferred_bytes))
+
+    def socket_timeouts(self, nodes: NodePool, factor: float) -> aiohttp.ClientTimeout:
+        """Return the timeouts of one attempt. `factor` lengthens those that lead to a failover."""
+        if not nodes.can_fail_over:
+            # A node that gives up a connection during an outage cannot tell us, and a deadline may be hours away.
+            return aiohttp.ClientTimeout(sock_read=None if self._body_size else LOST_RESPONSE_TIMEOUT)
+        # The wait for data begins when the kernel has taken the body, which can be long before the body arrives.
+        read_timeout = max(READ_TIMEOUT * factor, max_transfer_seconds(self._body_size))
+        return aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT * factor, sock_read=read_timeout)
 
 
 class RetryState:

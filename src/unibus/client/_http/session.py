@@ -298,8 +298,8 @@ async def _slices(body: PrehashedBody) -> AsyncGenerator[memoryview, None]:
     body.on_sent()
 
 
-async def read_body(response: aiohttp.ClientResponse) -> bytes:
-    """Read a response body.
+async def read_body(response: aiohttp.ClientResponse, on_received: Callable[[int], None] = lambda _: None) -> bytes:
+    """Read a response body, and pass the size of each piece to `on_received`.
 
     Raises:
         VerificationError: The body exceeds the limit on bytes or JSON items.
@@ -307,6 +307,7 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
     async for chunk in response.content.iter_any():
         body += chunk
+        on_received(len(chunk))
         if len(body) > MAX_RESPONSE_BYTES:
             raise VerificationError(f"response from {response.url} exceeds {MAX_RESPONSE_BYTES} bytes")
     if body.count(b",") > _MAX_JSON_ITEMS:

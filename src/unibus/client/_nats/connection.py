@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import re
 import secrets
 import ssl
@@ -9,18 +10,20 @@ import time
 from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
-from nats.errors import ConnectionClosedError, NoServersError
+from nats.errors import ConnectionClosedError, FlushTimeoutError, NoServersError
+from nats.errors import Error as NatsError
 from yarl import URL
 
 from unibus import _nats_compat as nats_compat
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.client._http.tls import certificate_error
+from unibus.client._nats.uploads import UploadEstimator
 from unibus.crypto.encoding import b64u, load_json
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
@@ -32,11 +35,16 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals
+MAX_MISSED_PINGS = 2
+MIN_PROGRESS_BYTES = 4096
+"""Received bytes that show a download in progress during one timeout. Heartbeats alone stay below this."""
+SLOW_UPLOAD_SECONDS = 0.5  # an upload that has taken this long explains a caller's timeout
 MAX_REPLY_BYTES = 4096
 MAX_ANNOUNCEMENT_BYTES = 8192
 MAX_BUFFERED_BYTES = 256 * 1024
 MAX_OPENING_DELIVERIES = 16
 """Limit for delivery requests in flight, because a node queues a user's requests and more would time out or fail."""
+_NO_TIMEOUT = 10**6  # seconds; nats-py requires a number
 _PERMISSION_VIOLATION = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 T = TypeVar("T")
@@ -75,6 +83,11 @@ class NatsClient(nats_compat.HardenedClient):
         super().__init__(nkey=key.public, ordered=True)
         self._key = key
         self._websocket: WebSocketTransport | None = None
+
+    @property
+    def received_bytes(self) -> int:
+        """All bytes that have arrived, including those of an incomplete message."""
+        return super().received_bytes if self._websocket is None else self._websocket.received_bytes
 
     async def use_websocket(self, address: str, tls: ssl.SSLContext | None, proxy: URL | None) -> None:
         """Open the WebSocket that `connect` will use."""
@@ -145,6 +158,17 @@ class BrokerConnection:
         self._deliveries_opening = 0
         self._deliveries_answered = 0
         self._denied: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
+        self._uploads = UploadEstimator()
+        self._upload_watcher: asyncio.Task[None] | None = None
+        self._upload_started_at = 0.0
+        self._upload_deadline = 0.0  # in the past unless an upload is in progress
+        self._delayed_flushes = 0
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether replies are waiting behind a slow upload or download."""
+        is_uploading = self._upload_started_at + SLOW_UPLOAD_SECONDS < time.monotonic() < self._upload_deadline
+        return not self.closed.is_set() and (is_uploading or self._delayed_flushes > 0)
 
     def covers(self, room: str, *, write: bool) -> bool:
         """Return whether this connection may subscribe to `room`, or publish to it if `write` is set."""
@@ -166,6 +190,29 @@ class BrokerConnection:
     async def wait_unusable(self, room: str) -> None:
         """Wait until the connection closes or nats-server denies an operation in `room`."""
         await wait_first(self.closed.wait(), self._denied[room].wait())
+
+    async def publish(self, subject: str, data: bytes, reply: str) -> None:
+        """Publish a message, and keep the connection open for as long as a slow link may need to send the message."""
+        await self.nats.publish(subject, data, reply)
+        self._uploads.unconfirmed_bytes += len(data)
+        if self._uploads.is_large and self._upload_watcher is None and not self.closed.is_set():
+            self._upload_watcher = asyncio.create_task(self._watch_uploads(), name="nats upload")
+
+    async def _watch_uploads(self) -> None:
+        """Suspend the detection of a dead connection while published data may be under way."""
+        uploads = self._uploads
+        with suppress(NatsError, OSError):  # the connection has closed
+            while uploads.is_large:
+                size = uploads.unconfirmed_bytes
+                self._upload_started_at = time.monotonic()
+                self._upload_deadline = self._upload_started_at + uploads.max_seconds
+                missed_pings = 1 + math.ceil(uploads.max_seconds / PING_INTERVAL)
+                self.nats.options["max_outstanding_pings"] = max(MAX_MISSED_PINGS, missed_pings)
+                await self.nats.flush(_NO_TIMEOUT)
+                uploads.confirm(size, time.monotonic() - self._upload_started_at)
+        self.nats.options["max_outstanding_pings"] = MAX_MISSED_PINGS
+        self._upload_deadline = 0.0
+        self._upload_watcher = None
 
     async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
         """Send a request and return the reply. Fails immediately if the connection closes."""
@@ -201,16 +248,43 @@ class BrokerConnection:
             await cancel_tasks(task, close_waiter)
 
     async def flush(self, timeout: int) -> None:
-        """Wait until nats-server has processed every earlier subscription and published message."""
-        await self.run_until_closed(self.nats.flush(timeout))
+        """Wait until nats-server has processed every earlier subscription and published message.
+
+        On a slow link, the confirmation waits behind all data in both directions, so the wait lasts as long as an
+        upload or a download is in progress.
+
+        Raises:
+            nats.errors.Error: The connection closed, or was idle for `timeout` seconds.
+        """
+        pong = asyncio.ensure_future(self.run_until_closed(self.nats.flush(_NO_TIMEOUT)))
+        try:
+            received_bytes = self.nats.received_bytes
+            await asyncio.wait({pong}, timeout=timeout)
+            if not pong.done():
+                await self._wait_behind_transfers(pong, received_bytes)
+            await pong
+        finally:
+            await cancel_tasks(pong)
+
+    async def _wait_behind_transfers(self, pong: "asyncio.Future[None]", received_bytes: int) -> None:
+        self._delayed_flushes += 1
+        try:
+            while not pong.done():
+                seconds = self._upload_deadline - time.monotonic()
+                if self.nats.received_bytes - received_bytes >= MIN_PROGRESS_BYTES:
+                    seconds = (MAX_MISSED_PINGS + 1) * PING_INTERVAL  # a full link pauses after each lost packet
+                if seconds <= 0:
+                    raise FlushTimeoutError
+                received_bytes = self.nats.received_bytes
+                await asyncio.wait({pong}, timeout=seconds)
+        finally:
+            self._delayed_flushes -= 1
 
     async def wait_writable(self, timeout: int) -> None:
         """Apply backpressure after a publish that has no acknowledgement.
 
-        If the send buffer is full, this waits up to `timeout` seconds for nats-server.
-
         Raises:
-            nats.errors.Error: The connection closed, or nats-server did not respond in time.
+            nats.errors.Error: The connection closed, or was idle for `timeout` seconds with a full send buffer.
         """
         await asyncio.sleep(0)  # nats-py writes from its own task
         while self.nats.pending_data_size > MAX_BUFFERED_BYTES:
@@ -229,7 +303,10 @@ class BrokerConnection:
         """Close the connection. Idempotent."""
         self.closed_locally = self.closed_locally or not self.closed.is_set()
         self.closed.set()
-        await self.nats.shutdown()
+        try:
+            await cancel_tasks(self._upload_watcher)
+        finally:
+            await self.nats.shutdown()
 
 
 async def open_connection(
@@ -278,6 +355,7 @@ async def open_connection(
             reconnect_time_wait=0,
             connect_timeout=CONNECT_TIMEOUT,
             ping_interval=PING_INTERVAL,
+            max_outstanding_pings=MAX_MISSED_PINGS,
             pending_size=0,  # publish never blocks: nats-py's wait ignores cancellation and a closed connection
             disconnected_cb=on_closed,
             closed_cb=on_closed,

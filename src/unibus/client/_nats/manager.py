@@ -230,6 +230,20 @@ class ConnectionManager:
             return
         self._probe_task = asyncio.create_task(self._probe(connection), name="nats probe")
 
+    async def probe(self, connection: BrokerConnection) -> bool:
+        """Like `report_timeout`, but wait until everything that nats-server has sent so far has arrived.
+
+        Returns:
+            Whether the connection is alive, and slow transfers delayed the probe. They then explain the timeout too.
+        """
+        started_at = asyncio.get_running_loop().time()
+        if self._probe_task is not None:  # the reply to an earlier probe may be ahead of the missing data
+            await asyncio.wait([self._probe_task])
+        self.report_timeout(connection)
+        if self._probe_task is not None:
+            await asyncio.wait([self._probe_task])
+        return not connection.closed.is_set() and asyncio.get_running_loop().time() - started_at > PROBE_TIMEOUT
+
     def probe_connection(self) -> None:
         """Probe the current connection, which may be dead."""
         if self._connection is not None:
@@ -244,14 +258,18 @@ class ConnectionManager:
         return True
 
     async def _probe(self, connection: BrokerConnection) -> None:
-        unresponsive_for = connection.record_timeout(asyncio.get_running_loop().time())
+        loop = asyncio.get_running_loop()
+        started_at = loop.time()
+        unresponsive_for = connection.record_timeout(started_at)
         try:
             await connection.flush(PROBE_TIMEOUT)
         except (NatsError, OSError, TimeoutError):
             self._locator.demote_node()
             await connection.close()
         else:
-            if unresponsive_for >= FAILOVER_TIMEOUT:
+            if loop.time() - started_at > PROBE_TIMEOUT:
+                connection.record_reply()  # the link is slow, and another node would only restart its transfers
+            elif unresponsive_for >= FAILOVER_TIMEOUT:
                 await self.fail_over(connection)
 
     async def _run(self) -> None:
@@ -308,11 +326,16 @@ class ConnectionManager:
                 # Avoid a reconnect storm, and a busy loop if nats-server accepts and then drops connections.
                 await asyncio.sleep(next(backoff))
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether replies are waiting behind a slow upload or download."""
+        return self._connection is not None and self._connection.is_slow
+
     def diagnose(self, failure: str) -> Advice:
         """Complete the message of a timeout with what is known about its cause, and what to do."""
         if self.last_error:
             return Advice(f"{failure}; {self.last_error}", Remedy.DIAGNOSE_CONNECTION)
-        return Advice(failure, Remedy.CHECK_NODE)
+        return Advice(failure, Remedy.ALLOW_MORE_TIME if self.is_slow else Remedy.CHECK_NODE)
 
     def _warn_offline(self) -> None:
         advice = self.diagnose(f"no connection to the bus for {self._warn_after:g} s, still trying")

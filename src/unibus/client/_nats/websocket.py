@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import ssl
 from collections import deque
+from typing import cast
 
 from nats.aio.transport import Transport
 from websockets.asyncio.client import ClientConnection, connect
@@ -23,6 +24,16 @@ class _ConnectWithoutRedirects(connect):
         return exc
 
 
+class _CountingConnection(ClientConnection):
+    """Counts bytes as they arrive. On a slow link, one WebSocket message takes longer than a probe waits."""
+
+    received_bytes = 0
+
+    def data_received(self, data: bytes) -> None:
+        self.received_bytes += len(data)
+        super().data_received(data)
+
+
 async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | None) -> "WebSocketTransport":
     """Connect to a node's NATS relay.
 
@@ -39,6 +50,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
             compression=None,
             ping_interval=None,  # the NATS protocol has its own pings
             max_size=MAX_MESSAGE_BYTES,
+            create_connection=_CountingConnection,
         )
     except ssl.SSLCertVerificationError as error:
         raise certificate_error(address, error) from error
@@ -61,6 +73,11 @@ class WebSocketTransport(Transport):
 
     def __bool__(self) -> bool:
         return True
+
+    @property
+    def received_bytes(self) -> int:
+        """All bytes that have arrived, including those of an incomplete WebSocket message."""
+        return cast("_CountingConnection", self._socket).received_bytes
 
     async def connect(self, *_args: object, **_options: object) -> None:
         """Do nothing: the socket is open."""

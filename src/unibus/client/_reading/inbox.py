@@ -7,12 +7,12 @@ detects the gap.
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from nats.aio.msg import Msg
 
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, wait_first
 
 MESSAGE_OVERHEAD = 1024
 """Estimated memory per message in addition to its payload, in bytes."""
@@ -27,6 +27,10 @@ REPLY_TIMEOUT = 60.0
 
 class NodeBusyError(Exception):
     """The node is still reading its store, and the reader cannot wait any longer."""
+
+
+async def _report_no_delay() -> bool:
+    return False
 
 
 class Inbox:
@@ -52,12 +56,14 @@ class Inbox:
         self._arrived = asyncio.Event()
         self._next_yield_at = 0.0
         self._put_count = 0
-        self._last_activity = (0, 0)
-        self._get_partial_bytes: Callable[[], int] | None = None
+        self._probe: Callable[[], Awaitable[bool]] = _report_no_delay
 
-    def watch_transfer(self, get_partial_bytes: Callable[[], int]) -> None:
-        """Postpone the idle timeout while `get_partial_bytes` shows that a large message is still arriving."""
-        self._get_partial_bytes = get_partial_bytes
+    def confirm_timeouts(self, probe: Callable[[], Awaitable[bool]]) -> None:
+        """Await `probe` before each timeout, because on a slow link a message can be queued behind megabytes.
+
+        `probe` waits until all data that is under way has arrived, and returns whether that took long.
+        """
+        self._probe = probe
 
     def put(self, msg: Msg | None) -> None:
         """Queue a message, or drop it if the inbox is full. None marks the end. An empty message is a busy notice."""
@@ -77,7 +83,7 @@ class Inbox:
         """Return the next message.
 
         Raises:
-            TimeoutError: No data arrived for `idle_timeout` seconds after this call.
+            TimeoutError: No message arrived for `idle_timeout` seconds after this call, and none is under way.
             NodeBusyError: Only busy notices arrived for `busy_timeout` seconds.
         """
         if not self._messages:
@@ -102,53 +108,61 @@ class Inbox:
         that the node has done.
 
         Raises:
-            TimeoutError: Nothing arrived for `idle_timeout` seconds, or the reply seems lost.
+            TimeoutError: Nothing arrived for `idle_timeout` seconds and nothing is under way, or the reply seems lost.
             NodeBusyError: Only busy notices arrived for `busy_timeout` seconds.
         """
         task = asyncio.ensure_future(request)
-        self._poll_activity()
-        answered = 0
         active_seconds = 0.0
         active_at = self._loop.time()
         try:
-            while not (await asyncio.wait({task}, timeout=self._idle_timeout))[0]:
-                if self._poll_activity() or count_answered() != answered:
-                    active_at = self._loop.time()
-                    active_seconds += self._idle_timeout
-                    if active_seconds >= REPLY_TIMEOUT:
+            while not task.done():
+                started_at = self._loop.time()
+                activity = (self._put_count, count_answered())
+                await asyncio.wait({task}, timeout=self._idle_timeout)
+                is_active = task.done() or activity != (self._put_count, count_answered())
+                if not is_active and self._was_asked_to_wait(started_at, active_at):
+                    continue
+                active_at = self._loop.time()
+                active_seconds += self._idle_timeout
+                is_overdue = active_seconds >= REPLY_TIMEOUT
+                if is_overdue or not is_active:
+                    # A slow upload delays the request itself, so the node needs more time after a delayed probe.
+                    was_delayed = await self._probe_until(task)
+                    if not task.done() and (is_overdue or not was_delayed):
                         raise TimeoutError
-                else:
-                    self._require_busy_notice(active_at)
-                answered = count_answered()
             return await task
         finally:
             await cancel_tasks(task)
 
     async def _wait_for_message(self) -> None:
         self._arrived.clear()
-        self._poll_activity()
         active_at = self._loop.time()
         while not self._messages:
+            started_at = self._loop.time()
             try:
                 async with asyncio.timeout(self._idle_timeout):
                     await self._arrived.wait()
             except TimeoutError:
-                if self._poll_activity():
-                    active_at = self._loop.time()
-                else:
-                    self._require_busy_notice(active_at)
+                if self._was_asked_to_wait(started_at, active_at):
+                    continue
+                await wait_first(self._arrived.wait(), self._probe())
+                if not (self._messages or self._was_asked_to_wait(started_at, active_at)):
+                    raise
 
-    def _require_busy_notice(self, active_at: float) -> None:
-        """End a wait that has seen no data since the loop time `active_at`, unless the node has asked us to wait."""
-        now = self._loop.time()
-        if now - self._notice_at > self._idle_timeout:
-            raise TimeoutError
-        if now - active_at >= self._busy_timeout:
+    def _was_asked_to_wait(self, since: float, active_at: float) -> bool:
+        """Return whether a busy notice arrived after `since`. No data has arrived since `active_at` (loop times)."""
+        if self._notice_at < since:
+            return False
+        if self._loop.time() - active_at >= self._busy_timeout:
             raise NodeBusyError
+        return True
 
-    def _poll_activity(self) -> bool:
-        """Return whether any data arrived since the previous call."""
-        partial_bytes = 0 if self._get_partial_bytes is None else self._get_partial_bytes()
-        previous = self._last_activity
-        self._last_activity = (self._put_count, partial_bytes)
-        return self._last_activity != previous
+    async def _probe_until(self, reply: "asyncio.Future[bytes]") -> bool:
+        """Return the probe's result, or True if `reply` comes first."""
+        probe = asyncio.ensure_future(self._probe())
+        either: list[asyncio.Future[Any]] = [probe, reply]
+        try:
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            return reply.done() or probe.result()
+        finally:
+            await cancel_tasks(probe)

@@ -260,7 +260,7 @@ class RoomReader:
         token = b64u(secrets.token_bytes(16))
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         stack.push_async_callback(_unsubscribe, subscription)
-        inbox.watch_transfer(partial(connection.nats.partial_bytes, subscription))
+        inbox.confirm_timeouts(partial(self._connections.probe, connection))
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)

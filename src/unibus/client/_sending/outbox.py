@@ -50,6 +50,7 @@ class _InFlight:
     due: bool = True  # publish at the next opportunity
     sent_at: float | None = None  # None while no reply is expected
     retry_at: float = inf  # when the expected reply is overdue
+    was_delayed: bool = False  # whether a slow link has explained an overdue reply since the latest attempt
     unrejected_attempts: int = 0  # publishes that were not rejected, and so may have been stored
     rejection: UnibusError | None = None  # why the node rejected the latest attempt
     backoff: Iterator[float] = field(default_factory=lambda: backoff_delays(initial=0.005, cap=MAX_RETRY_DELAY))
@@ -100,6 +101,7 @@ class Outbox:
         self._connection: BrokerConnection | None = None
         self._task: asyncio.Task[None] | None = None
         self._watcher: asyncio.Task[None] | None = None
+        self._overdue_check: asyncio.Task[None] | None = None
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         self._needs_sync = False  # set after a timeout or a rejection
         self._unawaited_failure: UnibusError | None = None
@@ -149,7 +151,7 @@ class Outbox:
         """Stop sending and fail all pending messages. Idempotent."""
         was_open = not self._closed
         self._closed = True
-        await cancel_tasks(self._task, self._watcher)
+        await cancel_tasks(self._task, self._watcher, self._overdue_check)
         self._timers.stop()
         self.fail(BrokerUnavailableError(CLOSED_MESSAGE))
         if was_open and self._unawaited_failure is not None:  # otherwise a missing flush would lose messages silently
@@ -225,14 +227,12 @@ class Outbox:
             self._connections.diagnose(f"the message could not be sent within {self._timeout:g} s")
         )
 
-    @staticmethod
-    def _error_for(in_flight: _InFlight) -> UnibusError:
+    def _error_for(self, in_flight: _InFlight) -> UnibusError:
         """Return the error for a frame that is not retried. If the frame may be stored, the error says so."""
         error = in_flight.rejection
         if error is None:
-            return BrokerUnavailableError(
-                Advice("the message was not acknowledged but may be stored", Remedy.CHECK_BEFORE_RESENDING)
-            )
+            remedy = Remedy.ALLOW_MORE_TIME if self._connections.is_slow else Remedy.CHECK_BEFORE_RESENDING
+            return BrokerUnavailableError(Advice("the message was not acknowledged but may be stored", remedy))
         if in_flight.unrejected_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
         return error
@@ -259,11 +259,12 @@ class Outbox:
         in_flight.due = False
         in_flight.sent_at = self._timers.time()
         in_flight.retry_at = in_flight.sent_at + ACK_TIMEOUT
+        in_flight.was_delayed = False
         in_flight.rejection = None
         in_flight.unrejected_attempts += 1
         reply = f"{connection.inbox}.{self._room}.{in_flight.id}"
         try:
-            await connection.nats.publish(self._subject, in_flight.frame, reply)
+            await connection.publish(self._subject, in_flight.frame, reply)
         except MaxPayloadError:
             size = len(in_flight.frame)
             limit = connection.nats.max_payload
@@ -298,9 +299,27 @@ class Outbox:
         if now >= in_flight.expires_at:
             self._finish(in_flight, self._error_for(in_flight))
         elif in_flight.sent_at is not None and now >= in_flight.retry_at:
-            in_flight.sent_at = None
+            in_flight.retry_at = inf
             self._congestion.record_timeout()
-            self._probe_and_retry()
+            if self._overdue_check is not None:
+                self._overdue_check.cancel()
+            self._overdue_check = self._loop.create_task(
+                self._retry_unless_delayed(in_flight), name=f"outbox probe {self._room}"
+            )
+
+    async def _retry_unless_delayed(self, in_flight: _InFlight) -> None:
+        """Retry a frame whose acknowledgement is overdue, unless either is still under way on a slow link."""
+        was_delayed = self._connection is not None and await self._connections.probe(self._connection)
+        if in_flight is not self._in_flight or in_flight.sent_at is None or in_flight.retry_at < inf:
+            return  # a reply has arrived, or the frame was published again
+        if was_delayed and not in_flight.was_delayed:
+            # The frame may have reached the node only now. After a second probe, the acknowledgement is lost.
+            in_flight.was_delayed = True
+            in_flight.retry_at = self._timers.time() + ACK_TIMEOUT
+        else:
+            in_flight.sent_at = None
+            self._needs_sync = True
+            self._wake.set()
 
     def _probe_and_retry(self) -> None:
         """Probe the connection, refresh the logs, and retry."""

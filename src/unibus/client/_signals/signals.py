@@ -118,7 +118,8 @@ class RoomSignals:
         except TimeoutError as error:
             connections = self._context.connections
             failure = f"{handle} did not reply within {timeout:g} s"
-            raise ReplyTimeoutError(connections.diagnose(failure) if connections.last_error else failure) from error
+            has_cause = connections.last_error or connections.is_slow
+            raise ReplyTimeoutError(connections.diagnose(failure) if has_cause else failure) from error
 
     async def listen(self, *, write: bool) -> None:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
@@ -189,8 +190,8 @@ class RoomSignals:
                 connection, seal = await self._prepare()
                 subject = room_signals(self._room.id, self._context.user, recipient)
                 frame = seal(parts, signal_purpose(recipient), recipient=None if recipient == ALL else recipient)
-                await connection.nats.publish(subject, frame.data, reply)
-                await connection.wait_writable(SEND_TIMEOUT)
+                await connection.publish(subject, frame.data, reply)
+            await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:
             raise BrokerUnavailableError(
                 self._context.connections.diagnose(f"the signal could not be sent within {SEND_TIMEOUT:g} s")

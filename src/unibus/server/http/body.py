@@ -13,11 +13,10 @@ from pydantic import ValidationError
 from unibus._errors import ListTooLongError, RequestTimeoutError
 from unibus.errors import InvalidInputError, TooLargeError
 from unibus.model.api.response import Response
+from unibus.model.api.transfer import max_transfer_seconds
 from unibus.model.bodies import StrictModel
 from unibus.server.http.limits import BODY_TIMEOUT
 
-MIN_BYTES_PER_SECOND = 32 * 1024
-"""The average rate required of a streamed body, on top of the base timeout."""
 WRITE_TIMEOUT = 60.0
 """Seconds that a client may take to accept a block."""
 
@@ -37,7 +36,7 @@ async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_
 
 def stream_body(request: web.BaseRequest, limit: int, seconds: float = BODY_TIMEOUT) -> AsyncGenerator[bytes, None]:
     """Stream a body with the checks of `read_body`. The timeout grows with `limit`."""
-    return _read_chunks(request, limit, seconds + limit / MIN_BYTES_PER_SECOND)
+    return _read_chunks(request, limit, seconds + max_transfer_seconds(limit))
 
 
 async def _read_chunks(request: web.BaseRequest, limit: int, seconds: float) -> AsyncGenerator[bytes, None]:

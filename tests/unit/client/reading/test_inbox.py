@@ -36,13 +36,32 @@ async def test_idle_timeout_starts_at_get() -> None:
     assert loop.time() - started_at >= IDLE_TIMEOUT * 0.99
 
 
-async def test_partial_message_counts_as_activity() -> None:
+async def test_timeout_waits_for_data_under_way() -> None:
     inbox, loop = Inbox(IDLE_TIMEOUT), asyncio.get_running_loop()
     started_at, transfer_seconds = loop.time(), 3 * IDLE_TIMEOUT
-    inbox.watch_transfer(lambda: int(min(loop.time() - started_at, transfer_seconds) * 1000))
+    inbox.confirm_timeouts(lambda: asyncio.sleep(transfer_seconds, result=True))
     with pytest.raises(TimeoutError):
         await inbox.get()
     assert loop.time() - started_at >= transfer_seconds
+
+
+async def test_message_and_reply_do_not_wait_for_the_probe(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.client._reading.inbox.REPLY_TIMEOUT", IDLE_TIMEOUT)
+    inbox, loop = Inbox(IDLE_TIMEOUT), asyncio.get_running_loop()
+    inbox.confirm_timeouts(asyncio.Event().wait)
+    loop.call_later(2 * IDLE_TIMEOUT, inbox.put, None)
+    async with asyncio.timeout(10):
+        assert await inbox.get() is None
+        reply = asyncio.sleep(2 * IDLE_TIMEOUT, b"late")
+        assert await inbox.wait_while_active(reply) == b"late"
+
+
+async def test_lost_reply_times_out_although_the_link_stays_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.client._reading.inbox.REPLY_TIMEOUT", 2 * IDLE_TIMEOUT)
+    inbox = Inbox(IDLE_TIMEOUT)
+    inbox.confirm_timeouts(lambda: asyncio.sleep(0, result=True))
+    with pytest.raises(TimeoutError):
+        await inbox.wait_while_active(asyncio.sleep(50 * IDLE_TIMEOUT, b"late"))
 
 
 async def test_request_waits_while_delivery_is_active() -> None:

@@ -38,7 +38,8 @@ def build_settings(keys: BrokerKeys, max_payload: int) -> dict[str, object]:
         "max_subscription_tokens": config.MAX_SUBJECT_TOKENS,
         "max_closed_clients": config.MAX_CLOSED_CLIENTS,
         "max_pending": config.MAX_PENDING,
-        "write_deadline": config.WRITE_DEADLINE,
+        "write_deadline": config.TLS_WRITE_DEADLINE,  # the operator may add TLS
+        "write_timeout": "retry",
     }
 
 

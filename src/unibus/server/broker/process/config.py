@@ -39,7 +39,12 @@ MAX_CLOSED_CLIENTS = 1
 MAX_PENDING = 64 << 20
 """Bytes that may wait for a slow reader before it is disconnected. JetStream's flow control stays at half of that."""
 WRITE_DEADLINE = "10s"
-"""A client that blocks one write for this long is disconnected."""
+"""A client that takes no data for this long is disconnected. With `write_timeout: retry`, a slow client is not."""
+TLS_WRITE_DEADLINE = "120s"
+"""Replaces `WRITE_DEADLINE` if clients use TLS, because a TLS write that has timed out cannot continue.
+
+One write can hold a delivery's first flow control window and one more frame, which take 100 s at 256 kbit/s.
+"""
 MAX_BUFFERED_MESSAGES = 2_000
 """Messages that fit in JetStream's write queue, which all users share. The excess is rejected with 429."""
 MAX_BUFFERED_BYTES = 64 << 20
@@ -153,7 +158,11 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) 
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         # A member can break the route of their account with a malformed signal, so no other account may share it.
-        listeners["cluster"] = {**options.cluster.settings(), "accounts": [MEMBER_ACCOUNT]}
+        listeners["cluster"] = {
+            **options.cluster.settings(),
+            "accounts": [MEMBER_ACCOUNT],
+            "write_deadline": WRITE_DEADLINE,
+        }
     if options.tls is not None:
         listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST_TIMEOUT}
     return dump_config(
@@ -171,7 +180,8 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) 
             "max_subscription_tokens": MAX_SUBJECT_TOKENS,
             "max_closed_clients": MAX_CLOSED_CLIENTS,
             "max_pending": MAX_PENDING,
-            "write_deadline": WRITE_DEADLINE,
+            "write_deadline": WRITE_DEADLINE if options.tls is None else TLS_WRITE_DEADLINE,
+            "write_timeout": "retry",
             "jetstream": {
                 "store_dir": options.store_dir,
                 "sync_interval": "always",

@@ -58,7 +58,9 @@ else:
             "unibus.client._attention.questions": "is_late",
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "parse_urls",
-            "unibus.client.client": "connect_early is_link_slow recovery_sealing_key reuse_logs shareable_url watch_logs",
+            "unibus.client.client": (
+                "connect_early is_link_slow recovery_sealing_key reuse_logs shareable_url watch_logs"
+            ),
             "unibus.client.messages": "StartPosition closing_of",
             "unibus.client.room": (
                 "check_deletable ignore_requests is_deleted joined_at sync_before_cursor verify_room_key"

@@ -187,6 +187,7 @@ class PublishFuture(_Wrapper[unibus.PublishFuture]):
     """The pending result of `Room.send_nowait`."""
 
     withdraw = _blocking(_in_loop(unibus.PublishFuture.withdraw))
+    is_in_doubt = _blocking(_in_loop(unibus.PublishFuture.is_in_doubt))
 
     def result(self) -> unibus.Receipt:
         """Wait until the message is stored. The result and the errors are the same as for `Room.send`."""

@@ -3,7 +3,8 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
@@ -12,6 +13,7 @@ from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.idempotency import SentKeys
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import FrameSealer
+from unibus.crypto.frames import SealedFrame
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError
 
 if TYPE_CHECKING:
@@ -27,16 +29,26 @@ class RoomSession:
         self.log = context.room_log(room_id)
         self.readers: set[RoomReader] = set()
         self.result_readers: dict[asyncio.Task[None], Any] = {}  # Any, because `_queues` is a higher layer
+        new_outbox = partial(
+            Outbox, context.connections, room_id, context.user, timeout=send_timeout, find_frame=self._find_frame
+        )
         # Only messages wait for another sender's rotation. A request or a job's lease could expire meanwhile.
         self.sealer = FrameSealer(context, self.log, max_rotation_delay=send_timeout / 4)
-        self.outbox = Outbox(context.connections, room_id, context.user, self.sealer, timeout=send_timeout)
+        self.outbox = new_outbox(self.sealer)
         # Queue events get frames of their own, so they neither wait behind messages nor get deleted with them.
         self._queue_sealer = FrameSealer(context, self.log)
-        self.queue_outbox = Outbox(context.connections, room_id, context.user, self._queue_sealer, timeout=send_timeout)
+        self.queue_outbox = new_outbox(self._queue_sealer)
         self._send_timeout = send_timeout
         self._sent_keys: dict[str | None, SentKeys] = {}
         self._signal_sealer = FrameSealer(context, self.log)
         self._signals: RoomSignals | None = None
+
+    async def _find_frame(
+        self, frame: SealedFrame, sealed_at_ms: int, absent_at_ms: int, after: int
+    ) -> int | Literal["absent", "unknown"]:
+        from unibus.client._reading.lookup import find_frame  # a program that only sends rarely needs a reader
+
+        return await find_frame(self._context, self.log.id, frame, sealed_at_ms, absent_at_ms, after)
 
     def get_sent_keys(self, queue: str | None = None) -> SentKeys:
         """Return the idempotency keys of a queue's jobs, or of ordinary messages if `queue` is None."""

@@ -38,6 +38,7 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.rooms.job_process import is_inside_job
+from unibus.cli.rooms.send_tally import SendTally
 from unibus.cli.text_arguments import TextCommand, encode_arguments, to_utf8
 from unibus.errors import TooLargeError, UnavailableError, UnibusError
 from unibus.model import alerts
@@ -124,7 +125,8 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
 
     @HANDLE is your direct room with that user, which is created if necessary.
 
-    Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
+    Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first message that is
+    not stored. Lines whose outcome is unknown are reported by number, and make the command fail at the end.
     If a signal stops the command, it reports the lines of standard input that may not be stored.
     """
     read_start = _start_timer()
@@ -322,7 +324,7 @@ async def send_all(
     diagnose: Callable[[], Awaitable[str]],
     **options: "Unpack[SendOptions]",
 ) -> "tuple[int, Receipt | None]":
-    """Send messages in order, stopping at the first failure.
+    """Send messages in order. Stop at the first that is not stored, but continue after one that is only in doubt.
 
     Args:
         room: The destination.
@@ -333,15 +335,17 @@ async def send_all(
     Returns:
         The number of stored messages and the receipt of the last one.
     """
-    stored_count = 0
-    position: Receipt | None = None
+    tally = SendTally()
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
     publish = partial(room.send_nowait, **options) if any(options.values()) else room.send_nowait
 
     async def publish_all() -> None:
         async for message in messages:
-            await room.wait_writable()
+            try:  # noqa: SIM105 - `suppress` would slow down every message
+                await room.wait_writable()
+            except UnibusError:
+                pass  # an earlier message has failed, which its own future reports
             pending.append(publish(message))
             changed.set()
             while len(pending) > MAX_PENDING:
@@ -352,30 +356,46 @@ async def send_all(
     publisher = asyncio.create_task(publish_all(), name="publish messages")
     publisher.add_done_callback(lambda _: changed.set())
     try:
-        while pending or not publisher.done():
-            if pending:
-                position = await pending[0]
-                stored_count = stored_count + 1
-                pending.popleft()
-                changed.set()
-            else:
-                changed.clear()
-                await changed.wait()
-        await publisher
-    except UnibusError:
+        await _await_outcomes(pending, publisher, changed, tally)
+    except (UnibusError, OSError):
+        publisher.cancel()
+        await tally.take_remaining(pending)
         with contextlib.suppress(UnibusError, TimeoutError):
             async with asyncio.timeout(0):  # collect the other failures without waiting, so only one is reported
                 await room.flush()
-        if stored_count:
-            print_note(f"messages stored before the error: {stored_count}")
+        tally.print_failure()
         raise
     except asyncio.CancelledError:
         if pending:
-            print_note(f"interrupted: {stored_count} messages are stored, and the next {len(pending)} may not be")
+            print_note(f"interrupted: {tally.stored_count} messages are stored, and the next {len(pending)} may not be")
         raise
     finally:
         await cancel_tasks(publisher, monitor)
-    return stored_count, position
+    return tally.stored_count, tally.last_receipt
+
+
+async def _await_outcomes(
+    pending: "deque[PublishFuture]", publisher: "asyncio.Task[None]", changed: asyncio.Event, tally: SendTally
+) -> None:
+    """Move the messages that `publisher` queues to `tally`. Raise the error of a message in doubt only at the end."""
+    doubt: UnavailableError | None = None
+    while pending or not publisher.done():
+        if not pending:
+            changed.clear()
+            await changed.wait()
+            continue
+        try:
+            tally.add_stored(await pending[0])
+            pending.popleft()
+        except UnavailableError as error:
+            if not pending[0].is_in_doubt():
+                raise
+            doubt = error
+            tally.take_doubtful(pending, has_more=not publisher.done())
+        changed.set()
+    await publisher
+    if doubt is not None:
+        raise doubt
 
 
 async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[], Awaitable[str]]) -> None:

@@ -43,6 +43,7 @@ class MessageGroup:
         unawaited: How many of the messages nobody is awaiting.
         withdrawn: The indexes of the messages that are left out of the frame.
         published: Whether the group was taken for a frame.
+        is_in_doubt: Whether the frame has failed, but may be stored.
     """
 
     def __init__(self, queue: "Batcher", future: "asyncio.Future[int]", *, hidden: bool) -> None:
@@ -50,6 +51,7 @@ class MessageGroup:
         self.hidden = hidden
         self.withdrawn: set[int] = set()
         self.published = False
+        self.is_in_doubt = False
         self.messages: list[bytes] = []
         self.future = future
         self.queued_at = inf
@@ -65,6 +67,7 @@ class Batch:
     def __init__(self, groups: Sequence[MessageGroup]) -> None:
         self.groups = groups
         self.frame_id = ""  # set when the frame is sealed
+        self.is_in_doubt = False  # set when the frame fails, but may be stored
         self.messages: list[bytes] = []
         for group in groups:
             group.offset = len(self.messages)
@@ -82,6 +85,7 @@ class Batch:
         """Resolve the messages' futures with the frame's sequence or an error."""
         for group in self.groups:
             group.frame_id = self.frame_id
+            group.is_in_doubt = self.is_in_doubt
             resolve_future(group.future, outcome)
             retrieve_exception(group.future)  # `flush` reports errors that nobody awaits
 
@@ -114,6 +118,13 @@ class PublishFuture:
             group.unawaited += self._waiters - 1
             group.queue.withdraw(group, self._index)
         return not group.published or self._index in group.withdrawn
+
+    def is_in_doubt(self) -> bool:
+        """Return whether the message has failed but may be stored, because an attempt got no answer. Provisional.
+
+        The result is False for a message that is pending, was stored, was never published, or was rejected by the node.
+        """
+        return self._group.is_in_doubt and self._index not in self._group.withdrawn
 
     def __await__(self) -> Generator[Any, None, Receipt]:
         group = self._group

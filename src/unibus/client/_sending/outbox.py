@@ -1,14 +1,20 @@
 """Sends messages to one room: batches them into frames and retries each frame until it is acknowledged.
 
 Only one frame is in flight, so messages are stored in the order they were queued. A retry sends the same bytes, which
-the node deduplicates. Retries stop before its deduplication window ends: a second copy would look like a replay.
+the node deduplicates. Before its deduplication window ends, retries pause until a lookup shows that the frame is not
+stored, because a second copy would look like a replay.
+
+Messages are never sealed twice. Readers could not recognize the second frame as a copy, so a delayed first frame, or a
+node that lied in the lookup, would deliver the messages twice.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
+from typing import Literal
 
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
@@ -25,6 +31,7 @@ from unibus.client._sending.batching import Batch, Batcher, CongestionWindow, Pu
 from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.sealer import FrameSealer, SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
+from unibus.crypto.frames import SealedFrame
 from unibus.errors import ForbiddenError, RateLimitedError, TooLargeError, UnavailableError, UnibusError
 from unibus.model.subjects import room_messages
 
@@ -36,6 +43,9 @@ RETRY_WINDOW_MS = 300_000
 TIMEOUT_CHECK_INTERVAL = 0.1  # seconds
 HIGH_WATER_BYTES = 8 * 2**20  # queue size above which `wait_writable` blocks
 
+FrameFinder = Callable[[SealedFrame, int, int, int], Awaitable[int | Literal["absent", "unknown"]]]
+"""Returns a frame's sequence, given `sealed_at_ms`, `absent_at_ms` and the sequence of the previous frame."""
+
 log = logging.getLogger("unibus.client")
 
 
@@ -46,6 +56,7 @@ class _InFlight:
     frame: bytes
     batch: Batch
     sealed_at_ms: int  # wall clock, which keeps running while the machine is suspended
+    absent_at_ms: int  # the frame was not stored by then, so the node remembers any copy for a window from then
     expires_at: float
     due: bool = True  # publish at the next opportunity
     sent_at: float | None = None  # None while no reply is expected
@@ -71,6 +82,7 @@ class Outbox:
         sealer: Encrypts and signs the frames.
         timeout: Seconds before an unacknowledged frame fails.
         clock: Returns Unix milliseconds.
+        find_frame: Looks for a frame in the room. Without it, a frame fails after `RETRY_WINDOW_MS`.
     """
 
     def __init__(
@@ -82,7 +94,9 @@ class Outbox:
         *,
         timeout: float = SEND_TIMEOUT,
         clock: Callable[[], int] = unix_ms,
+        find_frame: FrameFinder | None = None,
     ) -> None:
+        self._find_frame = find_frame
         self._clock = clock
         self._connections = connections
         self._timeout = timeout
@@ -94,6 +108,7 @@ class Outbox:
         self._in_flight: _InFlight | None = None
         self._congestion = CongestionWindow()
         self._last_ack_at = -inf
+        self._last_sequence = 0
         self._transient_error: UnibusError | None = None
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
@@ -202,11 +217,34 @@ class Outbox:
             # The logs were synced after this rejection. Had they shown the reason, `prepare` would have raised it.
             if isinstance(in_flight.rejection, ForbiddenError):
                 raise self._error_for(in_flight)
-            if self._clock() - in_flight.sealed_at_ms > RETRY_WINDOW_MS:
-                self._finish(in_flight, self._error_for(in_flight))
+            if self._clock() - in_flight.absent_at_ms > RETRY_WINDOW_MS:
+                await self._look_up(in_flight)
                 continue
             await self._publish(in_flight, connection)
             return
+
+    async def _look_up(self, in_flight: _InFlight) -> None:
+        """Finish a frame that the node may have stored and forgotten, or allow more retries if the frame is absent."""
+        started_at_ms = self._clock()
+        result: int | str = "unknown"
+        if self._find_frame is not None:
+            frame = SealedFrame(in_flight.frame, in_flight.batch.frame_id)
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(in_flight.expires_at - self._timers.time()):
+                        result = await self._find_frame(
+                            frame, in_flight.sealed_at_ms, in_flight.absent_at_ms, self._last_sequence
+                        )
+            except BrokerUnavailableError as error:
+                raise UnavailableError(error.message) from error  # a read's timeout must not end the send's retries
+        if in_flight is not self._in_flight:
+            return
+        if isinstance(result, int):
+            self._on_ack(in_flight, result, None)
+        elif result == "absent":
+            in_flight.absent_at_ms = started_at_ms
+        else:
+            self._finish(in_flight, self._error_for(in_flight))
 
     async def _acquire_connection(self) -> BrokerConnection:
         if self._connection is None or self._connection.closed.is_set():
@@ -220,7 +258,7 @@ class Outbox:
             return None
         now_ms = self._clock()
         frame, batch.frame_id = seal(batch.messages, sent_at=now_ms)
-        return _InFlight(frame, batch, now_ms, self._timers.time() + self._timeout)
+        return _InFlight(frame, batch, now_ms, now_ms, self._timers.time() + self._timeout)
 
     def _timeout_error(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(
@@ -360,6 +398,7 @@ class Outbox:
 
     def _on_ack(self, in_flight: _InFlight, sequence: int, sent_at: float | None) -> None:
         self._last_ack_at = self._timers.time()
+        self._last_sequence = sequence
         # After a retry, the round trip time is ambiguous.
         if sent_at is not None and in_flight.unrejected_attempts == 1:
             self._congestion.record_ack(len(in_flight.frame), self._last_ack_at - sent_at)
@@ -383,6 +422,7 @@ class Outbox:
         self._in_flight = None
         if isinstance(outcome, UnibusError):
             self._sealer.reset_session()  # readers would report the skipped counter as a missing frame
+            in_flight.batch.is_in_doubt = in_flight.unrejected_attempts > 0
         self._settle(in_flight.batch, outcome)
         self._progress.set()
         if self._queue.size:

@@ -22,6 +22,8 @@ class FrameProxy(Proxy):
         super().__init__(target)
         self._action = action
         self.frames = 0
+        self.replies: list[str] = []
+        """The reply subject of each frame. A retry over the same connection repeats its frame's subject."""
 
     async def relay(self, client: StreamPair, node: StreamPair) -> None:
         await asyncio.gather(
@@ -43,6 +45,7 @@ class FrameProxy(Proxy):
             if fields[0] in {"PUB", "HPUB"} and ".msg." in fields[1]:
                 action = self._action(self.frames)
                 self.frames += 1
+                self.replies.append(fields[2])
                 if action == "reject" or isinstance(action, bytes):
                     await asyncio.sleep(0)
                     client.write(_reply(fields[2], inboxes, action))

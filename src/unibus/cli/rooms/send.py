@@ -421,7 +421,7 @@ async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
         return sanitize(error.message)
     if client.connection_error and health.broker.ready:
         return with_global_options(f"{sanitize(client.connection_error)} (run unibus doctor)")
-    return sanitize("; ".join(health.reasons)) or "the bus is not responding"
+    return sanitize("; ".join(health.reasons)) or "no acknowledgement yet, although the node seems healthy"
 
 
 def _append_notes(messages: AsyncIterator[bytes], notes: list[str]) -> AsyncIterator[bytes]:

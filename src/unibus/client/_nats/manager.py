@@ -335,7 +335,9 @@ class ConnectionManager:
         """Complete the message of a timeout with what is known about its cause, and what to do."""
         if self.last_error:
             return Advice(f"{failure}; {self.last_error}", Remedy.DIAGNOSE_CONNECTION)
-        return Advice(failure, Remedy.ALLOW_MORE_TIME if self.is_slow else Remedy.CHECK_NODE)
+        if self.is_slow:
+            return Advice(failure, Remedy.ALLOW_MORE_TIME)
+        return Advice(failure, Remedy.CHECK_NODE)
 
     def _warn_offline(self) -> None:
         advice = self.diagnose(f"no connection to the bus for {self._warn_after:g} s, still trying")

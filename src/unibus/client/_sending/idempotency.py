@@ -169,7 +169,7 @@ class IdempotentSender:
         except TimeoutError:
             failure = (
                 f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key "
-                "(the bus is unavailable, or the room had too many messages in the last hour)"
+                "(the bus is unavailable, or the last hour's messages take too long to download)"
             )
             raise BrokerUnavailableError(Advice(failure, Remedy.RESEND_WITH_KEY)) from None
 

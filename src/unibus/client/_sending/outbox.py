@@ -269,8 +269,10 @@ class Outbox:
         """Return the error for a frame that is not retried. If the frame may be stored, the error says so."""
         error = in_flight.rejection
         if error is None:
-            remedy = Remedy.ALLOW_MORE_TIME if self._connections.is_slow else Remedy.CHECK_BEFORE_RESENDING
-            return BrokerUnavailableError(Advice("the message was not acknowledged but may be stored", remedy))
+            failure = "the message was not acknowledged but may be stored"
+            if self._connections.is_slow:
+                return BrokerUnavailableError(Advice(failure, Remedy.ALLOW_MORE_TIME))
+            return BrokerUnavailableError(Advice(failure, Remedy.CHECK_BEFORE_RESENDING))
         if in_flight.unrejected_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
         return error

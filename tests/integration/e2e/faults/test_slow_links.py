@@ -144,7 +144,7 @@ async def test_download_delays_other_replies_without_restarting(
 ) -> None:
     """An acknowledgement, another delivery's heartbeats and the reply to a delivery request wait behind the frames."""
     monkeypatch.setattr("unibus.client._reading.reader.IDLE_TIMEOUT", 3.0)
-    monkeypatch.setattr("unibus.client._reading.reader.OPEN_TIMEOUT", 1.0)
+    monkeypatch.setattr("unibus.client._reading.inbox.REPLY_TIMEOUT", 1.0)
     async with throttled_room(endpoint, down=FAST_RATE) as (ada, room, proxy), endpoint.connect_as("bob") as bob:
         quiet = await ada.create_room("quiet")
         await quiet.send("first")

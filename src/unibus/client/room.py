@@ -288,7 +288,8 @@ class Room:
         Raises:
             UnibusError: An earlier message failed; see `flush`.
         """
-        await self._outbox.wait_writable()
+        if self._outbox.is_full:  # bulk senders call this for each message, and the wait checks the event loop first
+            await self._outbox.wait_writable()
         self._outbox.raise_pending_error()
 
     async def flush(self) -> None:

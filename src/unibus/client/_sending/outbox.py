@@ -127,6 +127,11 @@ class Outbox:
         """Whether any message is queued or in flight."""
         return bool(self._queue.size or self._in_flight)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the queue is above its high-water mark."""
+        return self._queue.size > HIGH_WATER_BYTES
+
     def enqueue(self, data: bytes) -> PublishFuture:
         """Queue one message; see `Room.send_nowait`."""
         if self._closed:
@@ -144,7 +149,7 @@ class Outbox:
     async def wait_writable(self) -> None:
         """Wait until the queue is below its high-water mark."""
         check_loop(self._loop)
-        while self._queue.size > HIGH_WATER_BYTES:
+        while self.is_full:
             self._progress.clear()
             await self._progress.wait()
 
@@ -221,6 +226,7 @@ class Outbox:
                 await self._look_up(in_flight)
                 continue
             await self._publish(in_flight, connection)
+            self._progress.set()  # a waiting sender refills the queue while the node stores this frame
             return
 
     async def _look_up(self, in_flight: _InFlight) -> None:

@@ -196,3 +196,19 @@ async def test_frame_is_not_retried_after_the_deduplication_window(server: Node,
         async with tail(room) as reader:
             assert await reader.wait_for(2) == ["before", "after"]
             assert reader.rejected == []
+
+
+async def test_queue_is_refilled_while_a_frame_is_in_flight(
+    server: Node, endpoint: BusEndpoint, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a bulk sender and the node would take turns."""
+    monkeypatch.setattr("unibus.client._sending.outbox.HIGH_WATER_BYTES", 1000)
+    await endpoint.bootstrap()
+    async with (
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(server.http_port, server.broker.client_port, lambda _: "drop") as (url, _),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
+    ):
+        room = await ada.create_room("ops")
+        room.send_nowait(bytes(2000))
+        await room.wait_writable()

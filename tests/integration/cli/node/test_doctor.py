@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -103,7 +104,7 @@ def test_profile_of_another_bus_is_detected(add_user: UserFactory) -> None:
 
 
 def test_large_store_is_only_a_warning(ada: CliUser, room: str) -> None:
-    def run_doctor() -> dict[str, str]:
+    def run_doctor() -> Any:
         """Return the result for storage, with a threshold of 100 kB."""
         program = (
             "from unibus.client.setup import doctor; doctor.LARGE_STORE_BYTES = 100_000; "

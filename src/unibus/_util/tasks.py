@@ -47,6 +47,8 @@ async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: flo
         retry_interval: Seconds between cancellations. Cleanup that takes longer is interrupted.
     """
     futures = [task for task in tasks if task is not None]
+    for future in futures:
+        future.add_done_callback(retrieve_exception)  # in case this call is cancelled before it ends
     while pending := [task for task in futures if not task.done()]:
         for task in pending:
             task.cancel()

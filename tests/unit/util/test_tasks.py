@@ -1,6 +1,7 @@
 """Task cancellation and thread mapping helpers."""
 
 import asyncio
+import gc
 import os
 import threading
 from collections.abc import Sequence
@@ -29,6 +30,19 @@ async def await_cancelled_future() -> None:
 
 async def fail() -> None:
     raise RuntimeError
+
+
+async def test_interrupted_cancellation_still_discards_exceptions(caplog: pytest.LogCaptureFixture) -> None:
+    tasks = [asyncio.create_task(fail()), asyncio.create_task(swallow_cancellations(0, []))]
+    cleanup = asyncio.create_task(cancel_tasks(*tasks))
+    await asyncio.sleep(0)
+    cleanup.cancel()
+    await asyncio.wait([cleanup, *tasks])
+    assert cleanup.cancelled()
+    del tasks, cleanup
+    await asyncio.sleep(0)
+    gc.collect()
+    assert "never retrieved" not in caplog.text
 
 
 async def test_background_tasks_report_failures_and_run_until_closed() -> None:

@@ -248,6 +248,8 @@ class DeliveryReader:
 
     async def on_message(self, message: Msg) -> None:
         headers = message.headers or {}
+        if not (headers or message.reply):
+            return  # a busy notice
         if headers.get("Status") is None:
             self._frames.put_nowait(message)
         elif response := message.reply or headers.get("Nats-Consumer-Stalled"):

@@ -383,3 +383,26 @@ async def test_history_fails_if_server_does_not_rewind(broker: FakeDataPlane, bo
     broker.build_reply = lambda _: {"after": 7, "last": 8}
     with pytest.raises(VerificationError, match="did not rewind"):
         await (await bob.room("plans")).history()
+
+
+@pytest.mark.parametrize("is_state_saved", [True, False])
+async def test_restarted_durable_reader_detects_a_replay_and_a_gap(
+    server: FakeControlPlane, broker: FakeDataPlane, world: World, room_id: str, tmp_path: Path, is_state_saved: bool
+) -> None:
+    """The reader asks for its last frame again only if a crash has lost the replay state that covers that frame."""
+    state = tmp_path / "state.json"
+
+    async def read() -> tuple[list[str], list[type[UnibusError]]]:
+        rejections: list[RejectedFrame] = []
+        async with connect(server.url, identity("bob"), state=state) as bob:
+            room = await bob.room(room_id)
+            messages = room.messages("start", follow=False, durable="bot", on_rejected=rejections.append)
+            return [message.text async for message in messages], [type(item.error) for item in rejections]
+
+    assert await read() == (["m0", "m1"], [])
+    if not is_state_saved:
+        state.unlink()
+    _, subject, frame = broker.frames[-1]
+    broker.frames += [(9, subject, frame), (10, *build_frame(world, room_id, "ada", "m3", 3))]
+    assert await read() == (["m3"], [FrameReplayedError, FrameMissingError])
+    assert broker.requests[-1]["after"] == (8 if is_state_saved else 7)

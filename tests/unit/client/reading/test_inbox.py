@@ -7,7 +7,7 @@ import pytest
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
-from unibus.client._reading.inbox import MESSAGE_OVERHEAD, YIELD_INTERVAL, Inbox
+from unibus.client._reading.inbox import MESSAGE_OVERHEAD, YIELD_INTERVAL, Inbox, NodeBusyError
 
 IDLE_TIMEOUT = 0.2
 
@@ -93,3 +93,35 @@ async def test_size_is_bounded() -> None:
     assert [msg and msg.data for msg in received] == [b"12345", b"1234", b"x", None]
     inbox.put(Msg(Client(), data=b"as before"))
     assert await inbox.get() is not None
+
+
+async def send_busy_notices(inbox: Inbox) -> None:
+    while True:
+        inbox.put(Msg(Client()))
+        await asyncio.sleep(IDLE_TIMEOUT / 10)
+
+
+async def test_busy_notices_postpone_the_idle_timeout_until_they_stop() -> None:
+    inbox = Inbox(IDLE_TIMEOUT)
+    notices = asyncio.create_task(send_busy_notices(inbox))
+    asyncio.get_running_loop().call_later(3 * IDLE_TIMEOUT, inbox.put, None)
+    assert await inbox.get() is None
+    notices.cancel()
+    with pytest.raises(TimeoutError):
+        await inbox.get()
+
+
+async def test_busy_notices_do_not_postpone_the_busy_timeout() -> None:
+    inbox = Inbox(IDLE_TIMEOUT, busy_timeout=2 * IDLE_TIMEOUT)
+    notices = asyncio.create_task(send_busy_notices(inbox))
+    with pytest.raises(NodeBusyError):
+        await inbox.get()
+    notices.cancel()
+
+
+async def test_lost_reply_times_out_although_frames_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.client._reading.inbox.REPLY_TIMEOUT", 2 * IDLE_TIMEOUT)
+    inbox = Inbox(IDLE_TIMEOUT)
+    inbox.watch_transfer(time.monotonic_ns)
+    with pytest.raises(TimeoutError):
+        await inbox.wait_while_active(asyncio.sleep(50 * IDLE_TIMEOUT, b"late"))

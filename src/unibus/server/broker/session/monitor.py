@@ -120,12 +120,12 @@ class NatsMonitor:
 
     async def _count_store_reads(self) -> int | None:
         """Return the bytes that nats-server has read from its store, or None if it does not answer at all."""
+        total = self.context.backend.count_bytes_read()
         try:
-            received_bytes = await count_received_bytes(self.conns)
+            # The kernel also counts reads from sockets, which must not keep a hung JetStream alive.
+            return total - await count_received_bytes(self.conns)
         except BrokerUnavailableError:
             return None
-        # The kernel also counts reads from sockets, which must not keep a hung JetStream alive.
-        return self.context.backend.count_bytes_read() - received_bytes
 
     def _record_answer(self) -> None:
         if self.stall.is_reading:

@@ -43,14 +43,16 @@ class StallTracker:
 
         Args:
             now: Seconds of a monotonic clock.
-            bytes_read: The total that nats-server has read from its store, or None if it is unknown.
+            bytes_read: A lower bound on the total that nats-server has read from its store, or None if it is unknown.
         """
-        previous = self._bytes_read
-        self._bytes_read = bytes_read
         if self._started_at is None:
             # Count from the first failure, not the last success: a migration can pause polling for minutes.
             self._started_at = self._progress_at = now
-        elif bytes_read is not None and previous is not None and bytes_read - previous >= MIN_READ_BYTES:
-            self._progress_at = now
-            self.is_reading = True
+            self._bytes_read = None
+        if bytes_read is not None:
+            previous = bytes_read if self._bytes_read is None else self._bytes_read
+            if bytes_read - previous >= MIN_READ_BYTES:
+                self._progress_at = now
+                self.is_reading = True
+            self._bytes_read = max(previous, bytes_read)
         return now - self._progress_at > UNRESPONSIVE_TIMEOUT or now - self._started_at > MAX_STALL

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.broker.cluster import NAMES, BrokerCluster, is_ready, three_brokers
 from tests.support.broker.harness import (
+    OTHER_ROOM,
     ROOM,
     TIMEOUT,
     BrokerHarness,
@@ -32,6 +33,7 @@ from unibus.model.api.health import ClusterStatus
 from unibus.model.records import read_record
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
+from unibus.server.broker.session import idle_readers
 from unibus.server.broker.settings.options import BrokerOptions
 
 
@@ -278,3 +280,46 @@ async def settled_routes(cluster: BrokerCluster) -> int:
     while closed != (closed := closed_routes(cluster)):  # noqa: ASYNC110 - there is no event to wait for
         await asyncio.sleep(1)
     return closed
+
+
+async def test_idle_reader_skips_only_what_every_connected_node_has(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idle_readers, "MIN_CLUSTER_SKIP_BYTES", 0)
+    async with three_brokers(tmp_path) as cluster:
+        harness = cluster.nodes[NAMES[0]]
+        async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
+            for room in (ROOM, ROOM, OTHER_ROOM, OTHER_ROOM):
+                await connection.publish(room)
+
+            async def try_reading(after: int) -> DeliveryReader | None:
+                delivery = await connection.read(after=after)
+                return None if "error" in delivery.response else delivery  # a new replica is unverified at first
+
+            async def find_start(after: int) -> object:
+                delivery = await eventually(lambda: try_reading(after))
+                info = await call_api(harness.broker, f"CONSUMER.INFO.{STREAM}.{delivery.token}")
+                return cast("dict[str, object]", info["config"])["opt_start_seq"]
+
+            async def starts_at_end() -> bool:
+                return await find_start(2) == 5
+
+            await eventually(starts_at_end)
+            assert await find_start(1) == 2
+            idle = await eventually(lambda: try_reading(2))
+            assert idle.response["after"] == 2
+            await connection.publish(ROOM, b"new")
+            assert await idle.bodies(1) == [b"new"]
+            await connection.publish(OTHER_ROOM)
+
+        # A frozen node could wake up and answer as the leader that it once was.
+        session = harness.broker.supervisor.running()
+        readers = idle_readers.IdleReaders(session.conns, session.context.options, session.scrubber.check_readable)
+        state = await harness.broker.messages.state()
+        info = await session.conns.js.request(f"STREAM.INFO.{STREAM}")
+        follower = next(name for name in NAMES[1:] if name != info["cluster"]["leader"])
+        freeze(cluster.pid(follower))
+        try:
+            assert await readers.skip_ahead(ROOM, 5, state) == 5
+        finally:
+            os.kill(cluster.pid(follower), signal.SIGCONT)

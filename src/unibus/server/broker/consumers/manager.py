@@ -92,7 +92,8 @@ class _PendingDeletion:
 class ConsumerManager:
     """The deliveries of one session. `identity` is None outside a cluster.
 
-    `is_standalone` says that a single nats-server, which belongs to this daemon, answers every request.
+    `skip_ahead` gets a room, a sequence and the stream's state. It returns a sequence to start after that is cheaper
+    for nats-server, and from which the reader gets the same frames.
     """
 
     def __init__(
@@ -104,8 +105,7 @@ class ConsumerManager:
         identity: NodeIdentity | None,
         on_delivery_rejected: DeliveryRejectedHook,
         check_replica: Callable[[str | None], Awaitable[None]],
-        *,
-        is_standalone: bool,
+        skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
     ) -> None:
         self._conns = conns
         self._policy = policy
@@ -115,7 +115,7 @@ class ConsumerManager:
         self._check_replica = check_replica
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
-        self._is_standalone = is_standalone
+        self._skip_ahead = skip_ahead
         self._deletions: dict[str, _PendingDeletion] = {}
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -284,7 +284,7 @@ class ConsumerManager:
         state = await rooms_stream.fetch_state(self._conns)
         numbering = state.numbering
         after, response = await self._find_start(request, numbering, state.last)
-        start = await self._skip_other_rooms(delivery.room, numbering.sequence(after), state)
+        start = await self._skip_ahead(delivery.room, numbering.sequence(after), state)
 
         # 2. Create the consumer.
         async with self._consumer_locks.setdefault(delivery.token, asyncio.Lock()):
@@ -322,17 +322,6 @@ class ConsumerManager:
                     after, fields = await self._resume(request.checkpoint, after, numbering, last_sequence)
                     response |= fields
         return after, response
-
-    async def _skip_other_rooms(self, room: str, after: int, state: StreamState) -> int:
-        """Return the end of the stream if `room` has no frame after the sequence `after`, and otherwise `after`.
-
-        To create a consumer, nats-server reads from the consumer's start to the nearer end of the store. `state` must
-        be older than this call, so that a frame that arrives meanwhile is delivered. In a cluster, a deposed leader
-        could report an old frame as the room's last, and the reader would miss the newer frames.
-        """
-        if not self._is_standalone or not state.first <= after < state.last:
-            return after
-        return after if await seek.has_frames_after(self._conns, room, after) else state.last
 
     async def _create_consumer(self, delivery: registry.Delivery, after_sequence: int) -> dict[str, object]:
         """Create the delivery's consumer and return JetStream's consumer info."""

@@ -25,6 +25,7 @@ from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
+from unibus.server.broker.session.idle_readers import IdleReaders
 from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.stall import SCAN_TIMEOUT
@@ -169,7 +170,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         identity,
         context.hooks.on_delivery_rejected,
         scrubber.check_readable,
-        is_standalone=options.is_standalone,
+        IdleReaders(conns, options, scrubber.check_readable).skip_ahead,
     )
     scope.on_close(consumers.close)
     await consumers.start()

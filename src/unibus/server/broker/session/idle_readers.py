@@ -1,0 +1,63 @@
+"""Moves the consumer of a reader who has missed nothing to the end of the stream.
+
+To create a consumer, nats-server reads from the consumer's start to the nearer end of the store, and stores nothing
+meanwhile. The last frame of a quiet room can be anywhere in the store.
+
+The end of the stream is always fetched before the room's last frame, so a frame that arrives meanwhile is delivered.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from unibus._errors import BrokerUnavailableError
+from unibus.model.subjects import STREAM
+from unibus.server.broker.cluster import view
+from unibus.server.broker.consumers.seek import has_frames_after
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.jsz import fetch_jsz
+from unibus.server.broker.system_connections import SystemConnections
+from unibus.server.services.interfaces import StreamState
+
+MIN_CLUSTER_SKIP_BYTES = 64 << 20
+"""A cluster skips nothing less, because a node that does not respond delays the reader by a timeout."""
+
+
+@dataclass(frozen=True, slots=True)
+class IdleReaders:
+    """`check_leader` raises if the stream leader's replica may be damaged."""
+
+    conns: SystemConnections
+    options: BrokerOptions
+    check_leader: Callable[[], Awaitable[None]]
+
+    async def skip_ahead(self, room: str, after: int, state: StreamState) -> int:
+        """Return `after`, or a later sequence if `room` certainly has no frame up to that sequence."""
+        if not state.first <= after < state.last:
+            return after
+        if self.options.is_standalone:
+            return after if await has_frames_after(self.conns, room, after) else state.last
+        later_bytes = state.bytes * (state.last - after) / (state.last - state.first + 1)
+        if self.options.cluster is None or later_bytes < MIN_CLUSTER_SKIP_BYTES:
+            return after  # an external nats-server may belong to a cluster that this node cannot inspect
+        try:
+            return await self._skip_in_cluster(room, after)
+        except BrokerUnavailableError:
+            return after
+
+    async def _skip_in_cluster(self, room: str, after: int) -> int:
+        """Skip only what every connected replica has stored.
+
+        Any of those replicas could answer as a deposed leader, and report an old frame as the room's last.
+        """
+        await self.check_leader()
+        peers = await self._fetch_peers()
+        reports = await asyncio.gather(*(fetch_jsz(self.conns, node) for node in (self.options.node, *peers)))
+        end = min((report.replicas[STREAM].last_seq for report in reports if STREAM in report.replicas), default=0)
+        if end <= after or await has_frames_after(self.conns, room, after):
+            return after
+        return end if await self._fetch_peers() == peers else after
+
+    async def _fetch_peers(self) -> set[str]:
+        routes = await self.conns.request_system(f"{self.conns.server_id}.ROUTEZ")
+        return {peer.name for peer in view.parse_peers(routes)}

@@ -241,6 +241,7 @@ async def test_creation_that_outlasts_its_timeout_ends_the_session(
         opening = asyncio.create_task(connection.read(after=MIDDLE_FRAME))
         await store.log.wait_for("nats-server is down", reason="nats-server did not create a consumer within 2 s")
         await cancel_tasks(opening)
+    await store.log.wait_for("nats-server restarted")
 
 
 async def test_retries_do_not_start_more_scans(store: LargeStore) -> None:

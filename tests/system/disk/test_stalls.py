@@ -29,7 +29,7 @@ from tests.support.polling import eventually
 from tests.support.processes import trace_nats_server
 from unibus import Position, connect
 from unibus._util.tasks import cancel_tasks
-from unibus.client._reading import inbox, reader
+from unibus.client._reading import inbox
 from unibus.crypto.encoding import dump_json
 from unibus.errors import UnavailableError
 from unibus.model import subjects
@@ -48,7 +48,7 @@ FRAMES_PER_BLOCK = BLOCK_BYTES // FRAME_BYTES
 BLOCKS = 8
 """The blocks of another room on each side of the quiet room's message."""
 MIDDLE_FRAME = BLOCKS * FRAMES_PER_BLOCK + 2
-MIDDLE_MESSAGE = Position(BLOCKS * FRAMES_PER_BLOCK + 1, 0)
+MIDDLE_MESSAGE = Position(MIDDLE_FRAME, 0)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -292,6 +292,7 @@ async def fill_bus(data_dir: Path) -> None:
     async with run_bus(data_dir, users=["ada"]) as bus, bus.connect_as("ada") as ada:
         quiet = await ada.create_room("quiet")
         busy = await ada.create_room("busy")
+        await quiet.send("first")
         for _ in range(BLOCKS * FRAMES_PER_BLOCK):
             await busy.send(bytes(FRAME_BYTES))
         await quiet.send("middle")
@@ -309,7 +310,7 @@ def bus_template(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 async def bus(bus_template: Path, tmp_path: Path) -> AsyncIterator[RunningBus]:
-    """A bus whose room "quiet" has one message, at `MIDDLE_MESSAGE`."""
+    """A bus whose room "quiet" has two messages: one at the start of the store, and one at `MIDDLE_MESSAGE`."""
     data_dir = shutil.copytree(bus_template, tmp_path / "data")
     async with run_bus(data_dir) as bus:
         yield bus
@@ -333,27 +334,26 @@ async def test_idle_readers_resume_without_a_scan(bus: RunningBus, tmp_path: Pat
             room = await client.room("quiet")
             return [message.text async for message in room.messages("start", follow=False, durable="bot")]
 
-    assert await read_durably() == ["middle"]
+    assert await read_durably() == ["first", "middle"]
     async with bus.connect_as("ada") as ada, aclosing((await ada.room("quiet")).messages("start")) as messages:
-        assert (await anext(messages)).text == "middle"
+        assert [(await anext(messages)).text for _ in range(2)] == ["first", "middle"]
         await restart(bus)
         count_blocks = start_counting_blocks(bus.data_dir)
         next_message = asyncio.ensure_future(anext(messages))
         await eventually(lambda: list_consumer_names(bus.node.broker.supervisor.running().conns))
         assert await read_durably() == []
-        assert count_blocks() <= 2
+        blocks = count_blocks()
         await send(bus, "new")
         assert (await next_message).text == "new"
+    assert blocks <= 2
     assert await read_durably() == ["new"]
 
 
 async def test_follower_waits_for_its_first_request(bus: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reader, "IDLE_TIMEOUT", 1.5)
-    monkeypatch.setattr(monitor, "IDLE_HEARTBEAT_INTERVAL", 0.2)
-    monkeypatch.setattr(inbox, "REPLY_TIMEOUT", 1.5)
+    monkeypatch.setattr(inbox, "REPLY_TIMEOUT", 1.0)
     await send(bus, "new")
     creations = await bus.node.broker.supervisor.running().conns.core.subscribe("$JS.API.CONSUMER.CREATE.>")
-    async with bus.connect_as("ada") as ada, slow_reads(bus.data_dir, 0.5):
+    async with bus.connect_as("ada") as ada, slow_reads(bus.data_dir, 1):
         room = await ada.room("quiet")
         assert [message.text async for message in room.messages(MIDDLE_MESSAGE, limit=1)] == ["new"]
     assert creations.pending_msgs == 1

@@ -453,7 +453,7 @@ class Bot:
             if reason := reason or await self._refuse_command(room, message, word, allow):
                 log.warning("skipped %s, %s: %s", word, label, reason)
             else:
-                await self._run_command(message, word, call(label, handler, message, "".join(rest)))
+                await self._run_command(room, message, word, call(label, handler, message, "".join(rest)))
         elif message.bot and not self._include_bots:  # too common for a warning
             log.debug("skipped %s: %s", label, reason)
         elif self._message_handlers or self._looks_like_command(word):
@@ -471,21 +471,21 @@ class Bot:
             return reason  # no answer, because another bot may serve this sender
         if too_old := explain_command_age(message.sent_at, datetime.now(UTC), self._max_command_age):
             await self._send_notice(
-                message, f"I did not run {word}: it is too old, or your clock is wrong. Send it again."
+                room, message, f"I did not run {word}: it is too old, or your clock is wrong. Send it again."
             )
             if self._queue is not None:  # skipping would count the job as done
                 raise JobError(too_old, retry=False)
         return too_old
 
-    async def _run_command(self, message: Message, word: str, call: Awaitable[bool]) -> None:
+    async def _run_command(self, room: Room, message: Message, word: str, call: Awaitable[bool]) -> None:
         # The notice omits the error, which may contain secrets.
         notice = f"The command {word} failed or timed out. The bot's log has the details."
         try:
             if not await call:
-                await self._send_notice(message, notice)
+                await self._send_notice(room, message, notice)
         except (Exception, SystemExit) as error:  # an outage, or a failure that the queue may retry
             if not find_outage(error) and (is_last_attempt.get() or (isinstance(error, JobError) and not error.retry)):
-                await self._send_notice(message, notice)
+                await self._send_notice(room, message, notice)
             raise
 
     async def _answer_unknown(self, room: Room, message: Message, word: str) -> None:
@@ -495,16 +495,20 @@ class Bot:
         if matches := get_close_matches(word.casefold(), names, 1, cutoff=0.8):
             # In a shared room the command may be meant for another bot, so tell each sender only once an hour.
             subject = "" if room.is_direct else f"{message.sender_id} {word}"
-            await self._send_notice(message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
+            await self._send_notice(room, message, f"Unknown command {word}. Did you mean {matches[0]}?", subject)
         elif room.is_direct:
-            await self._send_notice(message, f"Unknown command {word}. Send {self._prefix}help for a list.")
+            await self._send_notice(room, message, f"Unknown command {word}. Send {self._prefix}help for a list.")
 
-    async def _send_notice(self, message: Message, text: str, subject: str = "") -> None:
-        """Reply with a notice, at most once an hour for each `subject`. The default subject is the message's id."""
+    async def _send_notice(self, room: Room, message: Message, text: str, subject: str = "") -> None:
+        """Reply with a notice, at most once an hour for each `subject`. The default subject is the message's id.
+
+        Only this client's own notices count. To find those of other processes, every bot in the room would read the
+        room's last hour because of one message.
+        """
         key = sha256(f"notice {self._name} {subject or message.id}".encode()).hexdigest()
         try:
             if not message.bot:  # two bots could complain about each other's messages forever
-                await message.reply(text, idempotency_key=key)
+                await room.idempotent_sender().send(key, text, reply_to=message)
         except UnibusError as error:  # raising would run the command again
             log.warning("cannot answer message %s from %s: %s", message.position, message.handle, error.message)
 

@@ -18,6 +18,7 @@ from tests.support.polling import wait_until
 from unibus import Bot, Message, Request, connect, sync
 from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import new_identity
+from unibus.client._reading.decryptor import FrameDecryptor
 from unibus.errors import CursorInUseError, InvalidInputError, ReplyTimeoutError, RequestDeclinedError, UnknownUserError
 from unibus.testing import TemporaryBus
 
@@ -343,6 +344,34 @@ def test_commands_without_effect_are_answered(
         assert sum(message.handle == handle for message in room.history()) == 5
         assert ask(room.client.direct(handle), "/weather") == "Unknown command /weather. Send /help for a list."
     assert caplog.text.count("unknown command /weather") == 2
+
+
+@pytest.mark.parametrize(
+    ("text", "notice"), [("/fial", "Unknown command /fial. Did you mean /fail?"), ("/fail", FAILED.format("/fail"))]
+)
+def test_notice_reads_no_earlier_frames(
+    bus: TemporaryBus, room: sync.Room, handle: str, monkeypatch: pytest.MonkeyPatch, text: str, notice: str
+) -> None:
+    bot = Bot()
+
+    @bot.command("fail")
+    async def fail(_: Message, _text: str) -> None:
+        raise ValueError
+
+    for number in range(20):
+        room.send(f"report {number}")
+    decrypt = FrameDecryptor.decrypt
+    frames = []
+
+    async def count_frame(*arguments: Any, **options: Any) -> Any:
+        frames.append(arguments)
+        return await decrypt(*arguments, **options)
+
+    with bus.run_bot(bot, handle):
+        ask(room, "/help")  # the bot has then caught up
+        monkeypatch.setattr(FrameDecryptor, "decrypt", count_frame)
+        assert ask(room, text) == notice
+    assert 2 <= len(frames) <= 5  # the command and the notice, for both readers, and the bot's own help
 
 
 @pytest.mark.parametrize("queue", [None, "commands"])

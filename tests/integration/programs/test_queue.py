@@ -20,8 +20,8 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
 from unibus.client._deletion import build_deletion
-from unibus.client._queues import backlog
-from unibus.client._queues.events import Cancel, Failure, Purge, QueueEvent, Retry, Snapshot, Update
+from unibus.client._queues import backlog, worker
+from unibus.client._queues.events import Cancel, Failure, Purge, QueueEvent, Retry, Snapshot, Update, parse_event
 from unibus.client._queues.log import QueueLog
 from unibus.client._queues.state import QueueState
 from unibus.client._sending.batching import PublishFuture
@@ -771,6 +771,57 @@ async def test_errors_name_an_unlisted_worker(open_as: Open, handle: str, caplog
         await stale.submit("last")
     with pytest.raises(JobError, match="unlisted worker bob"):
         await waiting
+
+
+@pytest.fixture
+async def machines(bus: TemporaryBus, room: sync.Room) -> AsyncIterator[list[Room]]:
+    """The room, as opened by each of eight new users."""
+    async with AsyncExitStack() as stack:
+        rooms = []
+        for number in range(8):
+            profile = await asyncio.to_thread(bus.add_user, f"{room.name}-{number}")
+            await asyncio.to_thread(room.add, profile.name)
+            client = await stack.enter_async_context(connect(profile=profile))
+            rooms.append(await client.room(room.id))
+        yield rooms
+
+
+async def test_queue_for_each_machine_runs_a_command_everywhere_without_a_flood(
+    open_as: Open, machines: list[Room], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(worker, "CHECKPOINT_FRAMES", 2)  # fewer than there are queues, as in a fleet of a hundred
+    alice = await open_as("alice")
+    queues = [machine.queue(f"machine-{number}") for number, machine in enumerate(machines)]
+    recorders = [Recorder() for _ in queues]
+    async with working(queues[0], recorders[0], since="now"):
+        pass  # this machine then goes offline
+    async with AsyncExitStack() as stack:
+        for queue, recorder in zip(queues[1:], recorders[1:], strict=True):
+            await stack.enter_async_context(working(queue, recorder, since="now"))
+        await alice.send("upgrade")
+        for queue in queues[1:]:
+            await wait_for_jobs(queue)
+        await stack.enter_async_context(working(queues[0], recorders[0], since="now"))
+        await wait_for_jobs(queues[0])
+
+    assert [recorder.texts for recorder in recorders] == [["upgrade"]] * len(queues)
+    assert caplog.text == ""
+    log = alice.queue("reader")._log  # noqa: SLF001 - the public API hides events
+    checkpoints = [message async for message in log.read_after(START) if isinstance(parse_event(message), Snapshot)]
+    assert len(queues) <= len(checkpoints) <= 6 * len(queues)
+
+
+async def test_worker_names_only_the_first_unlisted_workers(
+    open_as: Open, machines: list[Room], caplog: pytest.LogCaptureFixture
+) -> None:
+    for machine in machines:
+        await forge(machine, Update(worker="other", lease=1))
+    async with working((await open_as("alice")).queue("q"), shout):
+        pass
+    *named, last = caplog.messages
+    assert len(named) == 3
+    assert all("who is not a listed worker of queue q: to share the jobs" in line for line in named)
+    assert last == "queue q has further unlisted workers: see unibus queue list"
 
 
 async def test_pool_grows_by_a_device(bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path) -> None:

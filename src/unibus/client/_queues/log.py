@@ -44,6 +44,8 @@ CHECKPOINT_FRAMES = 64
 MAX_FIRST_JOB_AGE = 3600.0  # seconds
 _FRAME_BYTES = 16 * 1024  # a generous estimate
 _GROWTH = 4
+_MAX_NAMED_STRANGERS = 3  # in the log, or a fleet that shares a queue's name would write a line for each machine
+_MAX_NEIGHBOURS = 1000  # a member can invent any number of queues
 _MAX_SKIPPED_FRAMES = 1000  # reading past this many costs about as much as opening another delivery
 
 log = logging.getLogger("unibus.client")
@@ -54,6 +56,7 @@ class QueueLog:
 
     Attributes:
         strangers: The other members who were seen working on a queue of this name.
+        neighbours: The room's other queues, each as its name and the handle of a user who works on it.
     """
 
     def __init__(
@@ -64,6 +67,7 @@ class QueueLog:
         self.name = name
         self.workers = workers
         self.strangers: set[str] = set()
+        self.neighbours: set[tuple[str, str]] = set()
         self._reported_devices: set[str] = set()
         self._reported_expiry: tuple[int, int] | None = None
         self._room = room
@@ -129,14 +133,27 @@ class QueueLog:
             return event
         if message.handle not in self.strangers:
             self.strangers.add(message.handle)
-            log.warning("ignoring the claims of %s, who is not a listed worker of queue %s", message.handle, self.name)
+            self._report_stranger(message.handle)
         return None
+
+    def _report_stranger(self, handle: str) -> None:
+        if len(self.strangers) <= _MAX_NAMED_STRANGERS:
+            log.warning(
+                "ignoring the claims of %s, who is not a listed worker of queue %s: "
+                "to share the jobs, list all workers with --worker (in Python, workers=); "
+                "to run each job on every machine, give each machine a queue of its own",
+                handle,
+                self.name,
+            )
+        elif len(self.strangers) == _MAX_NAMED_STRANGERS + 1:
+            log.warning("queue %s has further unlisted workers: see unibus queue list", self.name)
 
     def apply(self, state: QueueState, message: Message) -> QueueEvent | None:
         """Advance `state` past a message, and return the message's event, as `event_in` does."""
         unread = state.through[0] + (state.through[1] >= 0)
         if erased := self.find_erased(range(unread, message.position.sequence)):
             state.record_erased(erased)
+        self._record_neighbour(message)
         state.frames_since_checkpoint += message.position.sequence != state.through[0]
         state.through = (message.position.sequence, message.position.offset)
         if self.is_job(message):
@@ -162,6 +179,12 @@ class QueueLog:
         elif isinstance(event, Purge) and max(event.waiting, event.failed) < state.through:
             self._apply_purge(state, message, event)
         return event
+
+    def _record_neighbour(self, message: Message) -> None:
+        name = queue_of(message)
+        is_own = name == self.name and message.handle in self.workers
+        if name is not None and not is_own and len(self.neighbours) < _MAX_NEIGHBOURS:
+            self.neighbours.add((name, message.handle))
 
     def find_erased(self, frames: range) -> tuple[int, str] | None:
         """Find the last of `frames` that a worker's user sent and someone else deleted.

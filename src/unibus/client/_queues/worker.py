@@ -324,7 +324,11 @@ class Worker:
         if self._queue.find_erased(range(self._saved_through + 1, state.through[0] + 1)):
             return True  # without a checkpoint, a new worker could not tell what the deleted frame held
         # Failed jobs make a checkpoint larger, so checkpoints are then written less often.
-        return state.frames_since_checkpoint >= self._checkpoint_frames + len(state.failed)
+        interval = self._checkpoint_frames + len(state.failed)
+        # The checkpoints of the room's other queues are frames too. If one from each of them could fill the interval,
+        # the queues would answer each other's checkpoints forever.
+        interval += 2 * len(self._queue.neighbours)
+        return state.frames_since_checkpoint >= interval
 
     def _next_event(self, now: float) -> QueueEvent | None:
         state = self._state

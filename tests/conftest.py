@@ -34,7 +34,7 @@ def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         patch.setenv("XDG_DATA_HOME", str(tmp_path_factory.mktemp("share")))
         patch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)  # or tests would notify the real desktop
-        for name in ("PROFILE", "URL", "IDENTITY", "STATE", "CA", "CLIENT_CERT"):
+        for name in ("PROFILE", "URL", "IDENTITY", "STATE", "CA", "CLIENT_CERT", "BUS"):
             patch.delenv(f"UNIBUS_{name}", raising=False)
         yield
 

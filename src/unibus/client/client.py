@@ -282,7 +282,8 @@ async def connect(
         url: A node's URL, or several separated by commas for failover.
         identity: The identity to act as, or its file.
         profile: A profile or its name.
-        bus: The expected bus id. By default the first id seen is trusted and pinned in `state`.
+        bus: The expected bus id. Without one from here, `UNIBUS_BUS` or the profile, the first id seen is trusted and
+            pinned in `state`.
         state: A file for the pinned bus id, verified log heads and replay state. Defaults to a file next to the
             identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
             this connection, and every connection downloads the whole history of users and members.

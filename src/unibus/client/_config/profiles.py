@@ -18,7 +18,7 @@ from typing import Any, TypedDict, Unpack
 
 import platformdirs
 
-from unibus._errors import describe_os_error
+from unibus._errors import WrongBusError, describe_os_error
 from unibus._machine.variables import describe_unknown, find_unknown
 from unibus._redaction import describe_misplaced, find_secret, redact
 from unibus._util import files
@@ -33,6 +33,7 @@ from unibus.model.names import HANDLE
 DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
 _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
+_BUS_ID = re.compile(r"[A-Za-z0-9_-]{43}")
 _FORMAT = FileFormat("profile", "you must give its URL, identity file and other settings again")
 _IN_OWN_DIRECTORY = re.compile(r"/(?:\.config|\.local/state|\.local/share|Application Support|Roaming)/unibus/(.+)")
 
@@ -207,6 +208,8 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Unpack[Pro
     identity or the state file, you may mean another bus. The current profile's bus id and TLS files then apply only if
     you name the profile.
 
+    `UNIBUS_BUS` sets the expected bus id. Unlike the other variables, it cannot override the profile.
+
     Args:
         source: A profile's name. Defaults to the profile saved for the given identity, or else the current profile. For
             a `Profile`, the environment is ignored.
@@ -219,6 +222,8 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Unpack[Pro
         NotFoundError: There is no such profile.
         KeyStoreError: The profile's file is unreadable or invalid.
         UpgradeRequiredError: A newer unibus wrote the file.
+        InvalidInputError: `UNIBUS_BUS` is not a bus id.
+        AccessError: `UNIBUS_BUS` contradicts the profile or the state file.
     """
     source = source or os.environ.get("UNIBUS_PROFILE")
     if isinstance(source, Profile):
@@ -231,8 +236,39 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Unpack[Pro
     if realpath(profile.identity) != realpath(base.identity):
         profile = replace(profile, state=settings.get("state"))
     if not source and profile.url != base.url and not _same_files(profile, base):
-        return replace(profile, bus=None, ca=settings.get("ca"), client_cert=settings.get("client_cert"))
-    return profile
+        profile = replace(profile, bus=None, ca=settings.get("ca"), client_cert=settings.get("client_cert"))
+    return profile if isinstance(source, Profile) else _with_expected_bus(profile)
+
+
+def read_expected_bus() -> str | None:
+    """Return the bus id in `UNIBUS_BUS`, or None if the variable is not set."""
+    bus = os.environ.get("UNIBUS_BUS")
+    if not bus:
+        return None
+    check_no_secrets({"UNIBUS_BUS": bus})
+    if not _BUS_ID.fullmatch(bus):
+        raise InvalidInputError(
+            f"invalid UNIBUS_BUS {bus!r:.80}: expected the 43 characters of the bus id, "
+            "from an admin's output of unibus identity show"
+        )
+    return bus
+
+
+def _with_expected_bus(profile: Profile) -> Profile:
+    bus = read_expected_bus()
+    if bus is None:
+        return profile
+    if profile.bus not in {None, bus}:
+        raise WrongBusError(
+            f"UNIBUS_BUS is {bus}, but the profile {profile.name} is for the bus {profile.bus}: "
+            "correct the variable, or use another profile"
+        )
+    if (pinned := profile.pinned_bus()) not in {None, bus}:
+        raise WrongBusError(
+            f"UNIBUS_BUS is {bus}, but the state file {profile.state_path} is for the bus {pinned}: "
+            "correct the variable, or use another identity or state file"
+        )
+    return replace(profile, bus=bus)
 
 
 def draft_profile(name: str | None, **overrides: Unpack[ProfileSettings]) -> Profile:

@@ -21,6 +21,7 @@ from unibus.client._config.profiles import (
     draft_profile,
     list_profiles,
     load_profile,
+    read_expected_bus,
     resolve_profile,
     save_ca,
     save_profile,
@@ -300,6 +301,10 @@ def _free_device_name(directory: DirectoryState, user: str) -> str:
 
 
 def _ensure_identity(profile: Profile, bus_id: str | None) -> IdentityKeys:
+    """Load or create the identity that will use the bus `bus_id`, or a new bus if that is None."""
+    if (expected := read_expected_bus()) and expected != bus_id:
+        other = f"the bus {bus_id}" if bus_id else "a new bus"
+        raise WrongBusError(f"UNIBUS_BUS is {expected}, but this is {other}: if you mean that bus, unset the variable")
     identity = load_identity(profile.identity) if profile.identity.exists() else new_identity(profile.identity)
     if (pinned := profile.pinned_bus()) and pinned != bus_id:
         advice = NEW_IDENTITY_ADVICE if bus_id else f"{NEW_IDENTITY_ADVICE}; {NO_DATA_ADVICE}"

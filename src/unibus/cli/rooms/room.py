@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unibus import _facade
 from unibus._facade import check_room_id, format_size, parse_size
 from unibus._util.files import shell_quote
 from unibus._util.text import format_duration
@@ -73,14 +74,24 @@ def _to_json(room: "Room") -> dict[str, object]:
     show_default=True,
     help="Whether new members can read earlier messages (shared) or not (since-join).",
 )
+@click.option(
+    "--exist-ok",
+    is_flag=True,
+    help="Succeed if you have created this room before, still own it, and it is open and has this history policy.",
+)
 @pass_cli
-def create(cli: CliContext, name: str, history: "History") -> None:
+def create(cli: CliContext, name: str, history: "History", *, exist_ok: bool) -> None:
     """Create a room and become its owner.
 
     Names are not unique across the bus: a room that you are not in may have the same name.
     """
-    info = _to_json(cli.run_with_client(lambda client: client.create_room(name, history)))
-    cli.print_result(info, f"created room {name}", f"  id  {info['room']}")
+    if exist_ok:
+        room, changed = cli.run_with_client(lambda client: _facade.ensure_room(client, name, history))
+    else:
+        room = cli.run_with_client(lambda client: client.create_room(name, history))
+        changed = True
+    headline = f"created room {name}" if changed else f"room {name} already exists"
+    cli.print_result(_to_json(room) | ({"changed": changed} if exist_ok else {}), headline, f"  id  {room.id}")
 
 
 @command.command("list")
@@ -183,13 +194,18 @@ def show(cli: CliContext, room: str) -> None:
     help="Readers cannot send. Room owners manage the members.",
 )
 @click.option("--yes", is_flag=True, help="Add a hosted user without asking.  [default: if there is no terminal]")
+@click.option(
+    "--exist-ok",
+    is_flag=True,
+    help="Succeed if a user already has this role. An invitation to the role counts only if you are not an admin.",
+)
 @pass_cli
-def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *, yes: bool) -> None:
+def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *, yes: bool, exist_ok: bool) -> None:
     """Add users to a room.
 
     If you are an admin, each user becomes a member at once. Otherwise the user is invited, and becomes a member with
-    `unibus room accept`. The command stops at the first user who cannot be added. If you name several users, the
-    command skips those who already have the role or an invitation to it.
+    `unibus room accept`. The command stops at the first user who cannot be added. If you name several users
+    without --exist-ok, the command skips those who already have the role or an invitation to it.
 
     A hosted user's web host can read the room too, so on a terminal the command asks before adding a hosted user.
     """
@@ -201,14 +217,21 @@ def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *
         target = await client.room(room)
         noted_hosts: list[str] = []
         for index, user in enumerate(handles):
-            before = target.invited
+            changed = True
             try:
-                await target.add(user, role)
+                if exist_ok:
+                    changed = await _facade.ensure_member(client, target, user, role)
+                else:
+                    await target.add(user, role)
             except UnibusError as error:
                 if len(handles) == 1:
                     raise
                 roles = target.members | target.invited
-                if isinstance(error, ConstraintError) and roles.get(client.find_user(user).handle) == role:
+                if (
+                    not exist_ok
+                    and isinstance(error, ConstraintError)
+                    and roles.get(client.find_user(user).handle) == role
+                ):
                     print_note(sanitize(f"skipped: {error.message}"))
                     continue
                 print_note(sanitize(f"stopped at {user}; not done: {' '.join(handles[index:])}"))
@@ -216,13 +239,19 @@ def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *
             if (hosts := describe_hosts(target)) != noted_hosts:
                 noted_hosts = hosts
                 note_hosts(target)
-            if user in target.invited or target.invited.keys() - before.keys():  # `user` may be a public key
-                text = f"invited {user} to {room} as {role}; ask them to run unibus room accept {shell_quote(room)}"
-                cli.print_result({"room": room, "invited": user, "role": role}, text)
-            else:
-                cli.print_result({"room": room, "added": user, "role": role}, f"added {user} to {room} as {role}")
+            is_invited = client.find_user(user).handle in target.invited  # `user` may be a public key
+            value = {"room": room, "invited" if is_invited else "added": user, "role": role}
+            text = _describe_addition(room, user, role, is_invited=is_invited, changed=changed)
+            cli.print_result(value | {"changed": changed} if exist_ok else value, text)
 
     cli.run_with_client(run)
+
+
+def _describe_addition(room: str, user: str, role: "RoomRole", *, is_invited: bool, changed: bool) -> str:
+    if not is_invited:
+        return f"added {user} to {room} as {role}" if changed else f"{user} is already in {room} as {role}"
+    outcome = f"invited {user}" if changed else f"{user} is already invited"
+    return f"{outcome} to {room} as {role}; ask them to run unibus room accept {shell_quote(room)}"
 
 
 def _confirm_hosts(cli: CliContext, room: str, handles: list[str]) -> None:

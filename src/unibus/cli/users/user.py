@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from unibus import _facade
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_time
 from unibus.cli.users.invite import invite, invites, role_option, withdraw
@@ -39,22 +40,31 @@ def _read_card(card: str) -> str:
 @click.argument("card")
 @role_option
 @recovery_file_option
+@click.option(
+    "--exist-ok",
+    is_flag=True,
+    help="Succeed if HANDLE already has this role and this key, and no other device or recovery code.",
+)
 @pass_cli
-def add(cli: CliContext, handle: str, card: str, role: "Role", recovery_file: Path | None) -> None:
+def add(cli: CliContext, handle: str, card: str, role: "Role", recovery_file: Path | None, *, exist_ok: bool) -> None:
     """Add a user to the bus.
 
     CARD is the user's output of `unibus identity show --card`, a file containing it, or - for standard input.
     """
     text = _read_card(card)
 
-    async def add_user(client: "Client", code: str | None) -> dict[str, str]:
-        await client.admin.add_user(handle, text, role, recovery_code=code)
-        return {"handle": handle, "user": client.find_user(handle).id, "role": role, "bus": client.id}
+    async def add_user(client: "Client", code: str | None) -> dict[str, object]:
+        outcome = {}
+        if exist_ok:
+            outcome["changed"] = await _facade.ensure_user(client, handle, text, role, code)
+        else:
+            await client.admin.add_user(handle, text, role, recovery_code=code)
+        return {"handle": handle, "user": client.find_user(handle).id, "role": role, "bus": client.id, **outcome}
 
     info = run_with_code(cli, recovery_file, add_user)
     cli.print_result(
         info,
-        f"added {handle} to the bus as {role}",
+        f"added {handle} to the bus as {role}" if info.get("changed", True) else f"{handle} already exists as {role}",
         f"  user  {info['user']}",
         f"  bus   {info['bus']}, for {handle} to compare on first contact",
     )

@@ -1,7 +1,8 @@
-"""Answers invitations and opens direct rooms."""
+"""Answers invitations, opens direct rooms, and creates a room only once when several clients race."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from hashlib import sha256
 from itertools import count
 
 from unibus._remedies import Advice, Remedy
@@ -19,7 +20,7 @@ from unibus.errors import (
     UpgradeRequiredError,
     VerificationError,
 )
-from unibus.model.bodies import RoomAccept, RoomLeave
+from unibus.model.bodies import History, RoomAccept, RoomLeave
 from unibus.model.names import DIRECT_PREFIX, ROOM_ID, direct_room_name
 from unibus.model.records import room_id, room_log
 from unibus.model.room import VerifiedRoom
@@ -54,23 +55,45 @@ async def open_direct_room(context: ClientContext, handle: str) -> str:
     room = choose_direct_room(await context.resolver.find(name))
     if room is not None and room.participants(context.directory) == pair:
         return room.id
+    candidate, _ = await create_room_once(
+        context, name, "shared", lambda state: state.participants(context.directory) == pair
+    )
+    return await accept_invitation(context, candidate)
+
+
+async def create_room_once(
+    context: ClientContext, name: str, history: History, is_usable: Callable[[VerifiedRoom], bool]
+) -> tuple[str, bool]:
+    """Create a room unless a concurrent call has done so. Return the room's id, and whether this call created it.
+
+    All calls try the same ids in the same order, and pass over the existing rooms that `is_usable` rejects.
+    """
     candidate = ""
+    is_new = False
 
     async def create_if_missing() -> SignedChange | None:
-        nonlocal candidate
+        nonlocal candidate, is_new
         for number in count():
-            salt = b64u(number.to_bytes(16))
+            salt = _derive_salt(name, number)
             candidate = room_id(context.bus_id, context.user, salt, name)
             with suppress(NotFoundError):  # the room does not exist, or this user has left it
                 await context.replica.sync_room(candidate, as_invitee=True)
-            if (state := context.replica.rooms.get(candidate)) is None:
-                return context.writer.signer().create_room(context.directory, name, "shared", salt)[1]
-            if state.participants(context.directory) == pair:
+            state = context.replica.rooms.get(candidate)
+            is_new = state is None
+            if state is None:
+                return context.writer.signer().create_room(context.directory, name, history, salt)[1]
+            if is_usable(state):
                 break
         return None
 
     await context.writer.append(create_if_missing, None)
-    return await accept_invitation(context, candidate)
+    return candidate, is_new
+
+
+def _derive_salt(name: str, number: int) -> str:
+    if name.startswith(DIRECT_PREFIX):  # only a direct room's id depends on the name by itself
+        return b64u(number.to_bytes(16))
+    return b64u(sha256(f"{number} {name}".encode()).digest()[:16])
 
 
 async def _open_invitation(context: ClientContext, invitation: RoomInvitation | str) -> VerifiedRoom:

@@ -57,16 +57,16 @@ def test_room_must_be_as_requested(ada: CliUser, room: str, add_user: UserFactor
 
 def test_archived_room_is_refused_and_a_left_room_is_replaced(ada: CliUser, name: str) -> None:
     create = ("room", "create", name, "--exist-ok")
-    ids = set()
+    ids = []
     for _ in range(2):
         (created,) = ada.run_json(*create)
-        ids.add(created["room"])
+        ids.append(created["room"])
         ada.run_ok("room", "archive", name)
         assert "it is archived" in ada.run_error(*create)
         ada.run_ok("room", "leave", name)
-    ada.run_ok("room", "purge", created["room"])
+    ada.run_ok("room", "purge", ids[-1])
     (last,) = ada.run_json(*create, "--state", str(ada.home / "empty.state"))
-    assert len(ids | {last["room"]}) == 3
+    assert len({*ids, last["room"]}) == 3
 
 
 def test_invitation_is_not_taken_for_the_room(ada: CliUser, add_user: UserFactory, name: str) -> None:

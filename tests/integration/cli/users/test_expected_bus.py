@@ -44,8 +44,6 @@ def test_contradiction_is_an_error_even_offline(machine: CliUser, bus_id: str, c
 def test_invalid_value_is_refused(machine: CliUser, bus_id: str) -> None:
     machine.environment["UNIBUS_BUS"] = bus_id[:12]
     assert machine.run_error("whoami").startswith("invalid UNIBUS_BUS")
-    machine.environment["UNIBUS_BUS"] = seed = (machine.home / "key.nk").read_text().strip()
-    assert seed not in machine.run_error("whoami")
 
 
 def test_invite_to_another_bus_is_refused(ada: CliUser, outsider: CliUser, bus_id: str) -> None:

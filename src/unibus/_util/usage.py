@@ -53,11 +53,13 @@ def _check_value(
 
 def _find_secret_in(param: click.Parameter, value: object) -> str | None:
     text = " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
+    if os.path.lexists(text):  # a file's name can resemble a recovery code
+        return None
     if kind := find_secret(text):
         return kind
     # The cluster secret has no form of its own, and neither has the bootstrap token of a release before 0.6.
     is_secret_file = param.name in {"cluster_pass_file", "token_file"}
-    if is_secret_file and re.fullmatch(_RANDOM_WORD, text) and not os.path.lexists(text):
+    if is_secret_file and re.fullmatch(_RANDOM_WORD, text):
         return "a secret"
     return None
 

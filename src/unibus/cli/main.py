@@ -76,9 +76,11 @@ _SECTIONS = {
 }
 """The sections of --help, with each command's module and summary."""
 _SECRET_PARAMETERS = {"token", "invite", "ping_url"}
-_CONTENT_PARAMETERS = {"text", "title", "link", "question", "code", "diff", "arguments", "words"}
+_CONTENT_PARAMETERS = {"text", "title", "link", "question", "choices", "code", "diff", "arguments", "words"}
 """Their values go to a room or to another program, and may contain anything."""
-_MAY_HOLD_SECRETS = _SECRET_PARAMETERS | _CONTENT_PARAMETERS
+_ALERT_PARAMETERS = {"tags", "firing", "resolved"}
+"""Monitors generate their values. An alert must not be lost because a value resembles a recovery code."""
+_MAY_HOLD_SECRETS = _SECRET_PARAMETERS | _CONTENT_PARAMETERS | _ALERT_PARAMETERS
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 
 

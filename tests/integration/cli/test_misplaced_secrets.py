@@ -53,7 +53,8 @@ def test_every_parameter_refuses_a_secret_or_is_known_to_take_one() -> None:
             else:
                 accepting.add(param.name)
     expect_secrets = {"token", "invite", "cluster_pass", "routes"}
-    assert accepting == expect_secrets | {"text", "title", "link", "question", "code", "diff", "arguments", "words"}
+    content = {"text", "title", "link", "question", "choices", "code", "diff", "arguments", "words"}
+    assert accepting == expect_secrets | content | {"tags", "firing", "resolved"}
 
 
 def run_main(program: Any, arguments: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,6 +146,19 @@ def test_a_message_may_contain_a_secret(ada: CliUser, room: str) -> None:
     result = ada.run("send", room, "--link", token, "the new token is", token)
     assert_hidden(token, result.out + result.err)
     assert f"the new token is {token}" in ada.run_ok("tail", room, "--no-follow")
+
+
+def test_an_alert_or_a_file_may_resemble_a_recovery_code(ada: CliUser, room: str) -> None:
+    name = "DISK-FULL-NORTH-RACK-0042-ROOT"
+    ada.run_ok("send", room, "--firing", name, "--tag", name, "the disk is full")
+    ada.run_ok("send", room, "--resolved", name, "the disk has space")
+    ada.run_ok("blob", "put", room, str(ada.write(f"{name}.log", "the report")))
+
+
+@pytest.mark.parametrize("option", ["--firing", "--resolved", "--tag"])
+def test_an_alert_does_not_echo_a_secret(ada: CliUser, room: str, option: str) -> None:
+    result = ada.run("send", room, option, SECRETS["identity"], "the disk is full")
+    assert_hidden(SECRETS["identity"], result.out + result.err)
 
 
 @each_secret

@@ -141,6 +141,7 @@ async def test_busy_notices_do_not_postpone_the_busy_timeout() -> None:
 async def test_lost_reply_times_out_although_frames_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("unibus.client._reading.inbox.REPLY_TIMEOUT", 2 * IDLE_TIMEOUT)
     inbox = Inbox(IDLE_TIMEOUT)
-    inbox.watch_transfer(time.monotonic_ns)
+    for step in range(200):
+        asyncio.get_running_loop().call_later(step * IDLE_TIMEOUT / 4, inbox.put, None)
     with pytest.raises(TimeoutError):
         await inbox.wait_while_active(asyncio.sleep(50 * IDLE_TIMEOUT, b"late"))

@@ -128,7 +128,7 @@ class CliContext:
         return _facade.tls_context_for(self.profile)
 
     @asynccontextmanager
-    async def connect(self, *, bot: bool = False) -> "AsyncIterator[Client]":
+    async def connect(self, *, bot: bool = False, send_timeout: float | None = None) -> "AsyncIterator[Client]":
         """Connect to the bus, and print the bus's id on first contact."""
         from unibus.cli.log_handler import enable_wait_notice
 
@@ -136,6 +136,8 @@ class CliContext:
         _import_client()
         timeout = timeout_for(",".join(_facade.known_node_urls(self.profile)))
         timeouts: dict[str, Any] = {"timeout": timeout} | self._timeouts
+        if send_timeout is not None:
+            timeouts["send_timeout"] = send_timeout
         async with unibus.connect(
             profile=self.profile,
             on_first_contact=_report_first_contact,

@@ -27,7 +27,7 @@ from unibus._redaction import redact
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus._util.tasks import cancel_tasks
-from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, OutputPath, pass_cli, run_with_cleanup
 from unibus.cli.output import (
     examples,
     note_hosts,
@@ -60,6 +60,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
         "unibus send @bob hi",
         'unibus send ops -- "$TEXT"',
         "tail -f app.log | unibus send ops",
+        "journalctl -f | unibus send logs --spool logs.spool",
         "df -h | unibus send ops --whole",
         'unibus send ops --file report.pdf "the report"',
         'unibus send ops --retry 5m --title "Backup failed" --priority high --tag db1 "no space"',
@@ -96,6 +97,12 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
 @click.option(
     "--retry", metavar="DURATION", help="If the bus is unavailable, keep trying for this long, such as 30s or 5m."
 )
+@click.option(
+    "--spool",
+    type=OutputPath(),
+    metavar="FILE",
+    help="Save each message in this file until the bus has stored it. Not for alerts, files, replies or Markdown.",
+)
 @pass_cli
 def command(  # noqa: C901, PLR0915 - a branch for each option
     cli: CliContext,
@@ -114,6 +121,7 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
     expect: str | None,
     markdown: bool,
     retry: str | None,
+    spool: Path | None,
 ) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
@@ -128,10 +136,23 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first message that is
     not stored. Lines whose outcome is unknown are reported by number, and make the command fail at the end.
     If a signal stops the command, it reports the lines of standard input that may not be stored.
+
+    With --spool, messages survive an outage, and arrive at least once, in order. After the end of its input, the
+    command gives up if it makes no progress for a few seconds, or for the time of --retry. The next run sends the
+    backlog first. Exit status 0 then means that everything is saved or stored. A message's time is its delivery time,
+    so an old command arrives as a fresh one. In a queue's room, a repeated message is a repeated job.
     """
     read_start = _start_timer()
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
+    if spool is not None:
+        values = (file, reply_to, title, link, firing, resolved, expect)
+        if priority or tags or markdown or any(value is not None for value in values):
+            raise click.UsageError(
+                "--spool cannot be combined with an alert's options, --file, --reply-to or --markdown"
+            )
+        _send_spooled(cli, room, spool, text, whole=whole, retry=retry)
+        return
     if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
         tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
@@ -188,14 +209,35 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
         count, position = cli.run_with_client(send, cleanup=is_stream)
     if not count and (title or firing):
         print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
+    _print_result(cli, room, count, position)
+
+
+def _send_spooled(
+    cli: CliContext, room: str, path: Path, text: tuple[str, ...], *, whole: bool, retry: str | None
+) -> None:
+    from unibus.cli.rooms.spool_run import SpoolRun
+    from unibus.cli.users.invite import parse_duration
+
+    async def read_single() -> AsyncIterator[list[bytes]]:
+        yield [await read_whole(sys.stdin.fileno()) if whole else encode_arguments(text)]
+
+    is_stream = not (text or whole)
+    batches = _read_line_batches(sys.stdin.fileno()) if is_stream else read_single()
+    run = SpoolRun(cli, room, open_room, patience=cli.timeout if retry is None else parse_duration(retry))
+    run_with_cleanup(run.run(path, batches, is_stream=is_stream))
+    _print_result(cli, room, run.sent_count, run.last_receipt, waiting=run.waiting_count)
+
+
+def _print_result(cli: CliContext, room: str, count: int, last: "Receipt | None", waiting: int | None = None) -> None:
     if cli.json:
-        print_json(
-            {"room": room, "sent": count, "position": position and str(position), "id": position and position.id}
-        )
+        result = {"room": room, "sent": count, "position": last and str(last), "id": last and last.id}
+        print_json(result if waiting is None else result | {"waiting": waiting})
     elif count == 1:
-        print_line(f"sent {position}")
+        print_line(f"sent {last}")
+    elif count:
+        print_line(f"sent {count} messages, the last at {last}")
     else:
-        print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
+        print_line("nothing to send" if waiting is None else "this run sent no messages")
 
 
 @contextlib.contextmanager
@@ -445,18 +487,24 @@ async def read_whole(descriptor: int, *, is_text: bool = False) -> bytes:
 
 async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:
     """Yield lines from a file descriptor as they arrive, without the newline."""
+    async for lines in _read_line_batches(descriptor):
+        for line in lines:
+            yield line
+
+
+async def _read_line_batches(descriptor: int) -> AsyncIterator[list[bytes]]:
+    """Yield the lines that each read completes."""
     buffer = b""
     while True:
         chunk = await _read_chunk(descriptor)
         if not chunk:
             break
         *complete_lines, buffer = (buffer + chunk).split(b"\n")
-        for line in complete_lines:
-            yield to_utf8(line.removesuffix(b"\r") if WINDOWS else line)
+        yield [to_utf8(line.removesuffix(b"\r") if WINDOWS else line) for line in complete_lines]
         if len(buffer) > MAX_LINE_BYTES:
             break
     if buffer:
-        yield to_utf8(buffer)
+        yield [to_utf8(buffer)]
 
 
 async def _read_chunk(descriptor: int) -> bytes:

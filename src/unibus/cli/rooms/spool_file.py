@@ -1,0 +1,201 @@
+"""The SQLite file in which `unibus send --spool` keeps messages until the bus has stored them.
+
+Any process may append. Only the process that holds the sender's lock reads and deletes, always from the front.
+"""
+
+import os
+import sqlite3
+import stat
+import zlib
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from filelock import FileLock, Timeout
+
+from unibus._util.files import shell_quote
+from unibus._util.platforms import WINDOWS
+from unibus.errors import InvalidInputError, UnibusError, UpgradeRequiredError
+
+APPLICATION_ID = int.from_bytes(b"ubsp")
+VERSION = 1
+MAX_SPOOL_BYTES = 100 * 10**6
+MAX_BATCH_MESSAGES = 4096
+MAX_BATCH_BYTES = 512 * 1024  # a batch ends with the message that reaches this size
+BUSY_TIMEOUT = 60.0  # seconds to wait for another process's transaction
+
+# The default rollback journal is deleted at each commit, whereas a write-ahead log would keep sent messages.
+_PRAGMAS = (
+    "synchronous = EXTRA",  # also syncs the journal's deletion, or a power cut could undo a commit
+    "fullfsync = ON",  # for macOS
+    "secure_delete = ON",
+    "cache_size = -512",  # KiB
+)
+_SCHEMA = (
+    "CREATE TABLE bindings (name TEXT PRIMARY KEY, value TEXT NOT NULL)",
+    "CREATE TABLE messages (id INTEGER PRIMARY KEY AUTOINCREMENT, crc32 INTEGER NOT NULL, payload BLOB NOT NULL)",
+    f"PRAGMA application_id = {APPLICATION_ID}",
+    f"PRAGMA user_version = {VERSION}",
+)
+
+
+class SpoolError(UnibusError):
+    """The spool is full, damaged, unsafe or cannot be written."""
+
+    code = "spool"
+    title = "Spool Error"
+
+
+class Spool:
+    """A queue of payloads, whose ids ascend and are never used again. Each change is synced before it returns."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        _create_private_file(path)
+        self._sender_lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
+        with self._explain_errors():
+            self._db = sqlite3.connect(path.absolute(), timeout=BUSY_TIMEOUT, isolation_level=None)
+        try:
+            self._initialize()
+        except BaseException:
+            self._db.close()
+            raise
+
+    def close(self) -> None:
+        """Close the file, and let another process become the sender."""
+        self._db.close()
+        self._sender_lock.release(force=True)
+
+    def try_become_sender(self) -> bool:
+        """Take the sender's lock unless another process holds it, and return whether this process now holds it."""
+        try:
+            self._sender_lock.acquire(timeout=0)
+        except Timeout:
+            return False
+        return True
+
+    def bind(self, name: str, value: str) -> None:
+        """Record what the spool belongs to, such as its room. Refuse a value that differs from the recorded one."""
+        with self._transaction("IMMEDIATE"):
+            self._db.execute("INSERT OR IGNORE INTO bindings VALUES (?, ?)", (name, value))
+            [bound] = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
+        if bound != value:
+            raise InvalidInputError(
+                f"the spool {self.path} belongs to the {name.replace('_', ' ')} {bound!r}, not {value!r}: "
+                "use another file, or delete this file to discard its messages"
+            )
+
+    def append(self, payloads: Sequence[bytes]) -> bool:
+        """Save all payloads and return True, or save none and return False because the spool is full."""
+        with self._transaction("IMMEDIATE"):
+            used_pages = self._read_pragma("page_count") - self._read_pragma("freelist_count")
+            if used_pages * self._read_pragma("page_size") >= MAX_SPOOL_BYTES:
+                return False
+            rows = ((zlib.crc32(payload), payload) for payload in payloads)
+            self._db.executemany("INSERT INTO messages (crc32, payload) VALUES (?, ?)", rows)
+        return True
+
+    def read_batch(self) -> list[tuple[int, bytes]]:
+        """Return the ids and payloads of the oldest messages. A batch ends before a damaged message."""
+        batch: list[tuple[int, bytes]] = []
+        size = 0
+        query = "SELECT id, crc32, payload FROM messages ORDER BY id LIMIT ?"
+        with self._transaction(), closing(self._db.execute(query, (MAX_BATCH_MESSAGES,))) as rows:
+            for message_id, checksum, payload in rows:
+                if not isinstance(payload, bytes) or zlib.crc32(payload) != checksum:
+                    if batch:
+                        break
+                    raise self._damage_error(f"message {message_id} has a wrong checksum")
+                batch.append((message_id, payload))
+                size += len(payload)
+                if size >= MAX_BATCH_BYTES:
+                    break
+        return batch
+
+    def delete_through(self, message_id: int) -> None:
+        """Delete and overwrite a message and all earlier ones."""
+        with self._transaction("IMMEDIATE"):
+            self._db.execute("DELETE FROM messages WHERE id <= ?", (message_id,))
+
+    def first_id(self) -> int | None:
+        """Return the oldest message's id, or None if the spool is empty."""
+        return self._read_number("SELECT min(id) FROM messages")
+
+    def last_id(self) -> int:
+        """Return the newest message's id, or 0 if the spool is empty."""
+        return self._read_number("SELECT max(id) FROM messages") or 0
+
+    def count(self) -> int:
+        """Return the number of waiting messages."""
+        return self._read_number("SELECT count(*) FROM messages") or 0
+
+    def _initialize(self) -> None:
+        with self._explain_errors(), self._db:
+            for pragma in _PRAGMAS:
+                self._db.execute(f"PRAGMA {pragma}")
+            self._db.execute("BEGIN IMMEDIATE")
+            # SQLite has now undone any interrupted creation. It would also take a file of one byte for an empty one.
+            if self.path.stat().st_size == 0:
+                for statement in _SCHEMA:
+                    self._db.execute(statement)
+            elif self._read_pragma("application_id") != APPLICATION_ID:
+                raise self._foreign_file_error()
+
+    def _read_number(self, query: str) -> int | None:
+        with self._transaction():
+            number: int | None = self._db.execute(query).fetchone()[0]
+        return number
+
+    def _read_pragma(self, name: str) -> int:
+        return int(self._db.execute(f"PRAGMA {name}").fetchone()[0])
+
+    @contextmanager
+    def _transaction(self, mode: str = "DEFERRED") -> Iterator[None]:
+        with self._explain_errors(), self._db:
+            self._db.execute(f"BEGIN {mode}")
+            if self._read_pragma("user_version") > VERSION:
+                raise UpgradeRequiredError(f"the spool {self.path} was written by a newer unibus: upgrade this machine")
+            yield
+
+    @contextmanager
+    def _explain_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            name = getattr(error, "sqlite_errorname", "SQLITE_CORRUPT")  # Python's own errors are about invalid text
+            if name == "SQLITE_NOTADB":
+                raise self._foreign_file_error() from error
+            if name.startswith(("SQLITE_CORRUPT", "SQLITE_ERROR")):
+                raise self._damage_error(str(error)) from error
+            remedy = "check that the disk has free space, and that the directory is writable"
+            if name.startswith("SQLITE_BUSY"):
+                remedy = "end the program that keeps it locked"
+            raise SpoolError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
+
+    def _foreign_file_error(self) -> SpoolError:
+        return SpoolError(f"{self.path} is not a spool, or its start is damaged: give --spool another file")
+
+    def _damage_error(self, cause: str) -> SpoolError:
+        return SpoolError(
+            f"the spool {self.path} is damaged ({cause}): move it away to start a new one; "
+            "the command .recover of sqlite3 can extract its messages"
+        )
+
+
+def _create_private_file(path: Path) -> None:
+    """Create the file if it is missing, and check that other users can neither read nor add messages."""
+    if (
+        not WINDOWS and path.parent.stat().st_mode & stat.S_IWOTH
+    ):  # they could plant a journal, which SQLite would apply
+        raise SpoolError(f"every user can write to the directory of {path}: put the spool in a directory of your own")
+    if not os.path.lexists(path):
+        path.touch(0o600)
+    status = path.lstat()
+    if not stat.S_ISREG(status.st_mode):  # a symbolic link would have a second sender's lock
+        raise SpoolError(f"the spool {path} must be a regular file, not a link, a directory or a device")
+    if WINDOWS:
+        return
+    if status.st_uid != os.geteuid():
+        raise SpoolError(f"the spool {path} belongs to another user of this machine: give --spool another file")
+    if status.st_mode & 0o077:
+        raise SpoolError(f"other users can access {path}: if it is meant as a spool, run chmod 600 {shell_quote(path)}")

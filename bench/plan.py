@@ -48,6 +48,7 @@ class Plan:
     store_megabytes: int = 720
     small_store_megabytes: int = 180
     subject_cache_seconds: int = 130  # nats-server keeps a block's subject index for two minutes
+    spooled_lines: int = 100_000
 
 
 QUICK = Plan(
@@ -91,4 +92,5 @@ QUICK = Plan(
     store_megabytes=120,
     small_store_megabytes=90,
     subject_cache_seconds=0,
+    spooled_lines=10_000,
 )

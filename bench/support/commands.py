@@ -1,6 +1,7 @@
 """Time whole `unibus` processes."""
 
 import asyncio
+import subprocess
 import sys
 import sysconfig
 import time
@@ -12,6 +13,13 @@ from bench.support.processes import make_directory
 from unibus import UnibusError
 from unibus._util.files import write_new
 from unibus.crypto.identity import IdentityKeys
+
+# The peak that `wait4` reports would include the memory of the parent, from before the child's `exec`.
+_PRINT_PEAK_MEMORY = """
+import atexit, runpy
+atexit.register(lambda: print(open("/proc/self/status").read()))
+runpy.run_module("unibus.cli", run_name="__main__")
+"""
 
 
 async def time_python(directory: Path, *arguments: str, lines: int = 0) -> Sample:
@@ -46,3 +54,17 @@ class CommandLine:
 
     async def time(self, *arguments: str, lines: int) -> Sample:
         return await time_python(self._directory, *self._prefix, *arguments, lines=lines)
+
+    async def measure(self, *arguments: str, stdin: Path) -> tuple[str, float, int]:
+        """Run a command that reads a file, and return its output, its seconds and its peak memory in bytes."""
+        started = time.perf_counter()
+        command = (sys.executable, "-c", _PRINT_PEAK_MEMORY, *self._prefix[1:], *arguments)
+        with stdin.open("rb") as file:
+            result = await asyncio.to_thread(
+                subprocess.run, command, stdin=file, capture_output=True, text=True, env={"HOME": str(self._directory)}
+            )
+        if result.returncode:
+            raise UnibusError(f"unibus {' '.join(arguments)} failed: {result.stderr}")
+        output, _, status = result.stdout.partition("\n")
+        peak_kibibytes = int(status.partition("VmHWM:")[2].split()[0])
+        return output, time.perf_counter() - started, 1024 * peak_kibibytes

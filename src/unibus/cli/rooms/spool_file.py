@@ -116,6 +116,9 @@ class Spool:
         """Delete and overwrite a message and all earlier ones."""
         with self._transaction("IMMEDIATE"):
             self._db.execute("DELETE FROM messages WHERE id <= ?", (message_id,))
+            if self._db.execute("SELECT 1 FROM messages LIMIT 1").fetchone() is None:
+                # Moving a row leaves a copy in its old page until that page is freed. This clears the last page too.
+                self._db.execute("DELETE FROM messages")
 
     def first_id(self) -> int | None:
         """Return the oldest message's id, or None if the spool is empty."""

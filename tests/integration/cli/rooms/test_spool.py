@@ -1,0 +1,254 @@
+"""`unibus send --spool` delivers what it has saved at least once and in order, or says why it cannot."""
+
+import asyncio
+import json
+import secrets
+import sqlite3
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.conftest import RoomFactory, UserFactory
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
+from tests.support.cli_devices import history
+from tests.support.full_disk import full_disk
+from tests.support.polling import eventually, wait_until
+from tests.support.proxies import ProxyState, proxied_nodes
+from unibus.cli.rooms.spool_file import MAX_SPOOL_BYTES, Spool, SpoolError
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+
+OFFLINE = ("--url", "http://127.0.0.1:1")
+IMPATIENT = ("--retry", "1s")
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "spool"
+
+
+@pytest.fixture
+def send(room: str, path: Path) -> tuple[str, ...]:
+    return "send", room, "--spool", str(path)
+
+
+def save(path: Path, *payloads: bytes) -> None:
+    with closing(Spool(path)) as spool:
+        assert spool.append(payloads)
+
+
+def count_waiting(path: Path) -> int:
+    with closing(Spool(path)) as spool:
+        return spool.count()
+
+
+def execute(path: Path, statement: str) -> None:
+    with closing(sqlite3.connect(path, isolation_level=None)) as db:
+        db.execute(statement)
+
+
+def write(process: subprocess.Popen[bytes], *lines: str) -> None:
+    assert process.stdin is not None
+    process.stdin.write("".join(f"{line}\n" for line in lines).encode())
+    process.stdin.flush()
+
+
+def test_lines_survive_an_offline_start_and_kills(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    lines = [f"secret {number}" for number in range(20_000)]
+    offline = ada.start(*OFFLINE, *send)
+    write(offline, *lines)
+    wait_until(lambda: count_waiting(path) == len(lines))
+    offline.kill()
+    online = ada.start(*send)
+    ada.run_ok("tail", room, "--since", "start", "--limit", "1")
+    online.kill()
+
+    assert ada.run_json(*send, "last")[0]["waiting"] == 0
+    assert list(dict.fromkeys(history(ada, room))) == [*lines, "last"]
+    for file in path.parent.glob("spool*"):
+        assert b"secret" not in file.read_bytes()
+        assert file.stat().st_mode & 0o777 == 0o600
+
+
+async def test_pipe_reads_during_a_cut(ada: CliUser, daemon: RunningBus, room: str, path: Path) -> None:
+    async with proxied_nodes(*daemon.ports, 1) as [node]:
+        pipe = ada.start("--url", node.url, "send", room, "--spool", str(path), "--retry", "1m")
+        write(pipe, "before")
+        await asyncio.to_thread(ada.run_ok, "tail", room, "--since", "start", "--limit", "1")
+        await eventually(lambda: count_waiting(path) == 0)
+        await node.set_state(ProxyState.DISCONNECTED)
+        for count, line in enumerate(("one", "two"), 1):
+            write(pipe, line)
+            await eventually(lambda count=count: count_waiting(path) == count)  # type: ignore[misc]
+        await node.set_state(ProxyState.OPEN)
+        assert (await asyncio.to_thread(ada.finish, pipe)).status == 0
+    assert history(ada, room) == ["before", "one", "two"]
+
+
+async def test_slow_upload_is_progress(ada: CliUser, daemon: RunningBus, path: Path, send: tuple[str, ...]) -> None:
+    save(path, secrets.token_bytes(MAX_MESSAGE_BYTES))
+    async with proxied_nodes(*daemon.ports, 1, up=150_000) as [node]:
+        [result] = await asyncio.to_thread(ada.run_json, "--url", node.url, *send, "--retry", "2s", "next")
+    assert (result["sent"], result["waiting"]) == (2, 0)
+
+
+async def test_unacknowledged_message_stays(ada: CliUser, daemon: RunningBus, send: tuple[str, ...]) -> None:
+    async with proxied_nodes(*daemon.ports, 1) as [node]:
+        await node.nats.set_state(ProxyState.STALLED)
+        result = await asyncio.to_thread(ada.run, "--json", "--url", node.url, *send, *IMPATIENT, "hello")
+    assert (result.status, result.json[0]["sent"], result.json[0]["waiting"]) == (0, 0, 1)
+    assert "messages waiting in" in result.err
+
+
+def test_overlapping_runs_send_each_line_once(ada: CliUser, room: str, send: tuple[str, ...]) -> None:
+    runs = {name: ada.start("--json", *send, "--retry", "1m") for name in "abc"}
+    for number in range(200):
+        for name, run in runs.items():
+            write(run, f"{name}{number}")
+    ada.run_ok("tail", room, "--since", "start", "--limit", "600")
+    assert ada.run_json(*send, "single")[0]["sent"] == 0  # a pipe is the sender
+
+    results = [ada.finish(run, f"{name}200\n".encode()) for name, run in runs.items()]
+    assert sum(json.loads(result.out)["sent"] for result in results) == 604
+    stored = history(ada, room)
+    for name in runs:
+        assert [line for line in stored if line[0] == name] == [f"{name}{number}" for number in range(201)]
+
+
+def test_run_takes_over_from_a_sender_that_exits(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    with closing(Spool(path)) as other:
+        assert other.try_become_sender()
+        run = ada.start(*send, "--retry", "1m", "late")
+        wait_until(lambda: other.count() == 1)
+    assert ada.finish(run).status == 0
+    assert history(ada, room) == ["late"]
+
+
+def test_spool_refuses_another_key_room_or_bus(
+    ada: CliUser, add_user: UserFactory, add_room: RoomFactory, path: Path, send: tuple[str, ...]
+) -> None:
+    ada.run_ok(*send, "first")
+    assert "belongs to the key" in add_user("eve").run_error(*send, "text")
+    assert "belongs to the room '" in ada.run_error("send", add_room(), "--spool", str(path), "text")
+    assert count_waiting(path) == 0
+    for name in ("room_id", "bus_id"):
+        execute(path, f"UPDATE bindings SET value = 'other' WHERE name = '{name}'")  # noqa: S608 - a constant
+        result = ada.run(*send, "text")
+        assert result.status == 1
+        assert f"belongs to the {name.replace('_', ' ')} 'other'" in result.err
+    assert history(ada, send[1]) == ["first"]
+
+
+def test_removal_keeps_the_messages(
+    ada: CliUser, add_user: UserFactory, room: str, path: Path, send: tuple[str, ...]
+) -> None:
+    bob = add_user("bob")
+    ada.run_ok("room", "add", room, "bob")
+    pipe = bob.start(*send)
+    write(pipe, "before")
+    ada.run_ok("tail", room, "--since", "start", "--limit", "1")
+    ada.run_ok("room", "remove", room, "bob")
+    result = bob.finish(pipe, b"after\n")
+    assert (result.status, count_waiting(path)) == (1, 1), result
+    assert "spool: 1\n" in result.err
+
+
+def test_oversized_line_is_not_saved(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    result = ada.run(*send, stdin=b"one\n" + b"x" * (MAX_MESSAGE_BYTES + 1) + b"\nthree\n")
+    assert result.status == 1
+    assert "saved up to line 1," in result.err
+    assert (history(ada, room), count_waiting(path)) == (["one"], 0)
+
+
+def test_full_spool_refuses_and_then_drains(ada: CliUser, path: Path, send: tuple[str, ...]) -> None:
+    count = MAX_SPOOL_BYTES // MAX_MESSAGE_BYTES + 1
+    save(path, *[bytes(MAX_MESSAGE_BYTES)] * count)
+    refused = ada.run(*OFFLINE, *send, *IMPATIENT, "single")
+    assert refused.status == 1
+    assert "is full" in refused.err
+
+    pipe = ada.start(*OFFLINE, *send)
+    write(pipe, "line")
+    assert pipe.stderr is not None
+    assert b"reading pauses" in pipe.stderr.readline()
+    pipe.terminate()
+    assert "saved up to line 0," in ada.finish(pipe).err
+
+    [result] = ada.run_json(*send, "single")
+    assert (result["sent"], result["waiting"]) == (count + 1, 0)
+    path.unlink()
+
+
+def test_damaged_message_is_not_sent(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    save(path, b"one", b"pay 100", b"three")
+    path.write_bytes(path.read_bytes().replace(b"pay 100", b"pay 900"))
+    result = ada.run(*send)
+    assert result.status == 1
+    assert "is damaged" in result.err
+    assert (history(ada, room), count_waiting(path)) == (["one"], 2)
+
+
+def test_full_disk_discards_nothing(path: Path) -> None:
+    save(path, b"one")
+    with closing(Spool(path)) as spool:
+        with pytest.raises(SpoolError, match="free space"), full_disk():
+            spool.append([b"two"])
+        assert spool.read_batch() == [(1, b"one")]
+
+
+@pytest.mark.parametrize("step", [7, 30, 111, 400])
+def test_sent_text_is_overwritten(path: Path, step: int) -> None:
+    save(path, *[b"text" * (number * 37 % 100) for number in range(800)])
+    with closing(Spool(path)) as spool:
+        for message_id in range(step, 800 + step, step):
+            spool.delete_through(message_id)
+            waiting_bytes = sum(len(payload) for _, payload in spool.read_batch())
+            allowed_copies = 3 * 4096 if waiting_bytes else 0  # in the pages that also hold waiting messages
+            assert 4 * path.read_bytes().count(b"text") <= waiting_bytes + allowed_copies
+
+
+@pytest.mark.parametrize(
+    ("kind", "error"),
+    [
+        ("text", "is not a spool"),
+        ("byte", "is not a spool"),
+        ("database", "is not a spool"),
+        ("truncated", "is damaged"),
+        ("newer", "written by a newer unibus"),
+        ("readable", "chmod 600"),
+        ("link", "must be a regular file"),
+        ("shared directory", "a directory of your own"),
+    ],
+)
+def test_unusable_file_is_left_alone(ada: CliUser, path: Path, send: tuple[str, ...], kind: str, error: str) -> None:
+    save(path, bytes(50_000))
+    match kind:
+        case "text":
+            path.write_text("my notes\n" * 100)
+        case "byte":
+            path.write_text("\n")
+        case "database":
+            execute(path, "PRAGMA application_id = 0")
+        case "truncated":
+            path.write_bytes(path.read_bytes()[:8192])
+        case "newer":
+            execute(path, "PRAGMA user_version = 2")
+        case "readable":
+            path.chmod(0o644)
+        case "link":
+            path.symlink_to(path.rename(path.with_name("target")))
+        case _:
+            path.parent.chmod(0o1777)
+    content = path.read_bytes()
+    assert error in ada.run_error(*send, "text")
+    assert path.read_bytes() == content
+
+
+@pytest.mark.parametrize(
+    "option", ["--title=a", "--priority=5", "--firing=a", "--file=a", "--reply-to=a", "--markdown"]
+)
+def test_other_kinds_of_message_are_refused(ada: CliUser, path: Path, option: str) -> None:
+    assert "--spool cannot be combined" in ada.run_error("send", "ops", "--spool", str(path), option, "text", status=2)
+    assert not path.exists()

@@ -32,6 +32,13 @@ async def test_largest_messages_pass_in_both_directions(tmp_path: Path, transpor
         assert second in latest.out
 
 
+async def test_spool_does_not_give_up_on_the_largest_message(tmp_path: Path) -> None:
+    text = secrets.token_hex(LARGEST_MESSAGE // 2)
+    async with asyncio.timeout(TIMEOUT), open_slow_line(tmp_path, "tls") as line:
+        sent = await line.run_ok("far", "send", "ops", "--spool", "spool", stdin=f"{text}\nnext\n".encode())
+        assert sent.out.startswith("sent 2 messages"), sent
+
+
 @pytest.mark.parametrize("transport", ["nats", "tls"])
 async def test_file_of_two_parts_passes_in_both_directions(tmp_path: Path, transport: Transport) -> None:
     content = os.urandom(9_000_000)

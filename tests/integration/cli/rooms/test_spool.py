@@ -5,8 +5,10 @@ import json
 import secrets
 import sqlite3
 import subprocess
+from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,7 +19,12 @@ from tests.support.cli_devices import history
 from tests.support.full_disk import full_disk
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
+from unibus.cli.context import CliContext
+from unibus.cli.rooms.send import open_room
 from unibus.cli.rooms.spool_file import MAX_SPOOL_BYTES, Spool, SpoolError
+from unibus.cli.rooms.spool_run import SpoolRun
+from unibus.client._nats.connection import BrokerConnection
+from unibus.client._sending import outbox
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 
 OFFLINE = ("--url", "http://127.0.0.1:1")
@@ -100,6 +107,50 @@ async def test_unacknowledged_message_stays(ada: CliUser, daemon: RunningBus, se
         result = await asyncio.to_thread(ada.run, "--json", "--url", node.url, *send, *IMPATIENT, "hello")
     assert (result.status, result.json[0]["sent"], result.json[0]["waiting"]) == (0, 0, 1)
     assert "messages waiting in" in result.err
+
+
+async def test_nothing_overtakes_a_frame_in_doubt(
+    ada: CliUser, daemon: RunningBus, room: str, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publish = BrokerConnection.publish
+    lost: list[bytes] = []
+
+    async def lose_first_frame(connection: BrokerConnection, subject: str, frame: bytes, reply: str) -> None:
+        if not lost:
+            lost.append(frame)
+        if frame != lost[0]:
+            await publish(connection, subject, frame, reply)
+
+    async def give_up(sender: outbox.Outbox, in_flight: Any) -> None:
+        sender._finish(in_flight, sender._error_for(in_flight))
+
+    async def read_input() -> AsyncIterator[list[bytes]]:
+        yield [line.encode() for line in lines]
+
+    monkeypatch.setattr(BrokerConnection, "publish", lose_first_frame)
+    monkeypatch.setattr(outbox.Outbox, "_look_up", give_up)
+    monkeypatch.setattr(outbox, "RETRY_WINDOW_MS", 1000)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(ada.home / ".config"))
+    lines = [f"{number:1000}" for number in range(300)]  # several frames
+    cli = CliContext(dict.fromkeys(("state", "ca", "client_cert")) | {"url": daemon.url, "identity": ada.identity})
+    await SpoolRun(cli, room, open_room, patience=60).run(path, read_input(), is_stream=True)
+    assert lost
+    assert history(ada, room) == lines
+
+
+def test_first_format_with_additions_is_read(path: Path) -> None:
+    path.touch(0o600)
+    for statement in (
+        "PRAGMA application_id = 0x75627370",
+        "PRAGMA user_version = 1",
+        "CREATE TABLE bindings (name TEXT PRIMARY KEY, value TEXT NOT NULL)",
+        "CREATE TABLE messages (id INTEGER PRIMARY KEY AUTOINCREMENT, crc32 INTEGER, payload BLOB, later TEXT)",
+        "INSERT INTO messages VALUES (7, 0x7a6c86f1, CAST('one' AS BLOB), 'unknown')",
+    ):
+        execute(path, statement)
+    with closing(Spool(path)) as spool:
+        spool.append([b"two"])
+        assert spool.read_batch() == [(7, b"one"), (8, b"two")]
 
 
 def test_overlapping_runs_send_each_line_once(ada: CliUser, room: str, send: tuple[str, ...]) -> None:

@@ -122,7 +122,7 @@ async def test_nothing_overtakes_a_frame_in_doubt(
             await publish(connection, subject, frame, reply)
 
     async def give_up(sender: outbox.Outbox, in_flight: Any) -> None:
-        sender._finish(in_flight, sender._error_for(in_flight))
+        sender._finish(in_flight, sender._error_for(in_flight))  # noqa: SLF001 - as if the lookup had failed
 
     async def read_input() -> AsyncIterator[list[bytes]]:
         yield [line.encode() for line in lines]

@@ -16,7 +16,6 @@ import click
 from click.core import ParameterSource
 
 from unibus._errors import CheckIncompleteError, describe_os_error
-from unibus._redaction import describe_misplaced, find_secret
 from unibus._util.platforms import WINDOWS
 from unibus._util.usage import format_usage_error, refuse_secrets, version_option
 from unibus.cli.context import CliContext, OutputPath
@@ -180,8 +179,6 @@ def group(context: click.Context, /, **_options: object) -> None:
 
     Get alerts on a phone with a whole server: run `unibus serve`.
     """
-    if kind := find_secret(os.environ.get("UNIBUS_BUS", "")):  # no option has this variable, so click does not check it
-        raise click.UsageError(describe_misplaced("the value of UNIBUS_BUS", kind, is_path=False))
     context.obj = CliContext(context.params)
 
 

@@ -97,7 +97,7 @@ def test_the_command_line_hides_a_secret_in_any_place(ada: CliUser, room: str, s
         assert_hidden(secret, result.out + result.err)
 
 
-@pytest.mark.parametrize("name", sorted(CLIENT_NAMES))
+@pytest.mark.parametrize("name", sorted(CLIENT_NAMES - {"BUS"}))
 def test_a_key_in_a_variable_is_refused_by_name(tmp_path: Path, name: str) -> None:
     user = CliUser(tmp_path)
     user.environment[f"UNIBUS_{name}"] = SECRETS["identity"]
@@ -105,6 +105,14 @@ def test_a_key_in_a_variable_is_refused_by_name(tmp_path: Path, name: str) -> No
     assert error.startswith(f"the value of UNIBUS_{name} seems to contain a private key")
     assert_hidden(SECRETS["identity"], error)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_key_in_place_of_the_bus_id_is_refused_by_name(tmp_path: Path) -> None:
+    user = CliUser(tmp_path)
+    user.environment["UNIBUS_BUS"] = SECRETS["identity"]
+    error = user.run_error("whoami")
+    assert "UNIBUS_BUS seems to contain a private key" in error
+    assert_hidden(SECRETS["identity"], error)
 
 
 def test_a_secret_without_a_form_is_hidden_in_place_of_its_file(

@@ -821,7 +821,7 @@ async def test_worker_names_only_the_first_unlisted_workers(
     *named, last = caplog.messages
     assert len(named) == 3
     assert all("who is not a listed worker of queue q: to share the jobs" in line for line in named)
-    assert last == "queue q has further unlisted workers: see unibus queue list"
+    assert last == "queue q has further unlisted workers, whose names are not logged"
 
 
 async def test_pool_grows_by_a_device(bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path) -> None:

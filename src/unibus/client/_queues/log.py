@@ -146,7 +146,7 @@ class QueueLog:
                 self.name,
             )
         elif len(self.strangers) == _MAX_NAMED_STRANGERS + 1:
-            log.warning("queue %s has further unlisted workers: see unibus queue list", self.name)
+            log.warning("queue %s has further unlisted workers, whose names are not logged", self.name)
 
     def apply(self, state: QueueState, message: Message) -> QueueEvent | None:
         """Advance `state` past a message, and return the message's event, as `event_in` does."""

@@ -13,7 +13,7 @@ from yarl import URL
 
 from tests.integration.e2e.signals.listeners import listen_for_signals
 from tests.support.archives import Forgery
-from tests.support.broker.harness import Member, login_of, try_login
+from tests.support.broker.harness import Member, MemberConnection, login_of, try_login
 from tests.support.bus import RunningBus
 from tests.support.clients import tail
 from tests.support.devices import Theft, random_identity, stage_theft
@@ -86,6 +86,23 @@ async def test_requests_logins_and_deliveries_end(bus: RunningBus, theft: Theft)
     assert await log_in(theft.owner) == "PONG"
     with pytest.raises(UnknownUserError):
         await context_of(theft.thief).api.list_rooms("")
+
+
+@first_or_later
+async def test_node_does_not_store_frames_of_a_revoked_device(bus: RunningBus, admin: Client, theft: Theft) -> None:
+    """A kicked connection that has stopped reading can still publish. The node cannot tell it from the owner's."""
+    stolen, kept = (context_of(client).identity for client in (theft.thief, theft.owner))
+    late_frame = await seal(stolen, theft.thief, theft.thief_room, "the thief's")
+    owner_frame = await seal(kept, theft.owner, theft.owner_room, "the owner's")
+    await theft.revoke()
+    connection = MemberConnection(Member(kept.signing, admin.id, theft.owner.user_id))
+    await connection.open(bus.node.broker.client_port, None)
+    try:
+        assert "device was revoked" in str(await connection.publish(theft.owner_room.id, late_frame))
+        assert "seq" in await connection.publish(theft.owner_room.id, owner_frame)
+    finally:
+        await connection.client.close()
+    assert await read(theft.admin_room) == (["the owner's"], [])
 
 
 @pytest.mark.parametrize("method", ["PUT", "PATCH"], ids=["buffered", "streamed"])

@@ -57,6 +57,7 @@ class Rejection:
 
 
 NOT_A_WRITER = Rejection(403, ForbiddenError.code, "no write permission in this room: ask one of its owners")
+DEVICE_REVOKED = Rejection(403, ForbiddenError.code, "the frame's device was revoked: send from another device")
 STILL_PENDING = Rejection(
     503, BrokerUnavailableError.code, "the node is busy, and has not stored the frame yet", pending=True
 )

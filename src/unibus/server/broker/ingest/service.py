@@ -17,10 +17,11 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
-from unibus._errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._errors import BrokerUnavailableError, FrameInvalidError, StorageUnavailableError
 from unibus._util.tasks import BackgroundTasks, log_errors
 from unibus.crypto.encoding import dump_json
-from unibus.errors import InvalidInputError, UnibusError
+from unibus.crypto.frames import read_envelope
+from unibus.errors import InvalidInputError, UnibusError, UnknownUserError
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.consumers.manager import ConsumerManager
@@ -285,11 +286,28 @@ class IngestService:
             # The policy may have to load the room. The lock keeps later frames from overtaking this one meanwhile.
             async with asyncio.timeout(remaining), self._order_locks.setdefault(frame.user, asyncio.Lock()):
                 allowed = await self._context.policy.may_write(frame.user, frame.room)
+            if allowed:
+                self._check_device(frame)
         except TimeoutError:
             return unavailable("the room is still being loaded: try again")
+        except UnknownUserError:
+            return admission.DEVICE_REVOKED
         except UnibusError as error:
             return unavailable(error.message)
         return None if allowed else admission.NOT_A_WRITER
+
+    def _check_device(self, frame: PendingFrame) -> None:
+        """Raise `UnknownUserError` if the frame names a revoked device as its signer.
+
+        nats-server keeps reading from a kicked connection for as long as a write to that connection blocks. A frame's
+        subject names only the user, who can still write. Readers reject a frame that names another signer than its own.
+        """
+        try:
+            device = read_envelope(frame.data).device
+        except FrameInvalidError:
+            return  # the frame may have a newer version, so only readers judge it
+        if self._context.policy.user_of(device) is not None:
+            self._context.policy.require_device(device)
 
     def _check_not_revoked(self, frame: PendingFrame) -> Rejection | None:
         for room in (frame.room, None):

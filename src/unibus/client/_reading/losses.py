@@ -114,6 +114,18 @@ class LossReporter:
             )
             self._report(sequence, None, error)
 
+    async def report_expired(self, frame: DeliveredFrame, sender: str, handle: str) -> None:
+        """Report a frame that is skipped for its timestamp, although it was stored after the reader last caught up."""
+        stored_at = frame.stored_at / 1_000_000
+        if self._has_reported or stored_at <= self._cursor.caught_up_at:
+            return
+        error = FramesExpiredError(
+            f"a frame from {handle} was skipped, because it is older than the room's age limit and reached the node "
+            f"late: {_ADVICE}"
+        )
+        self._report(frame.sequence, sender, error)
+        await self._cursor.mark_caught_up(time.time(), save_interval=0)  # or the next run would report the same frame
+
     def _suspect(self, event: DeliveredFrame | Idle, limit: str) -> None:
         if not self._has_reported:
             error = FramesExpiredError(

@@ -369,6 +369,8 @@ class RoomReader:
         # 4. Save the replay state.
         self._validator.advance(frame.sequence, rejected=False)
         await self._context.flusher.save_if_due()
+        if expired and first_offset == 0 and self.loss_reporter is not None:
+            await self.loss_reporter.report_expired(frame, sender, self._replica.directory.handle_of(sender))
 
         # A queue's events are returned even if they have expired. Otherwise an owner could hide the events with a low
         # age limit, and bring back the queue's jobs by raising the limit again.

@@ -15,6 +15,7 @@ from tests.support.bus import RunningBus
 from tests.support.polling import eventually
 from unibus import Room
 from unibus.client._reading import losses
+from unibus.client._sending import sealer
 from unibus.client._state import cursors
 from unibus.client.messages import RejectedFrame
 
@@ -135,6 +136,21 @@ async def test_a_reader_that_falls_behind_the_age_limit_is_warned(scenario: Scen
         counts.append(len(reports))
         scenario.elapsed += 0.6 * MAX_AGE
     assert counts == [0, 0, 1, 0]
+
+
+async def test_a_frame_that_was_stored_late_and_has_expired_is_reported(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a long outage, a frame keeps its original timestamp, so readers skip it before the node removes it."""
+    await scenario.room.set_retention(max_age=MAX_AGE, max_bytes=None)
+    await scenario.room.send("first")
+    assert await scenario.run_reader() == (["first"], [])
+    monkeypatch.setattr(sealer, "time", SimpleNamespace(time=lambda: time.time() - 2 * MAX_AGE))
+    await scenario.send_separately(0)
+    words, (report,) = await scenario.run_reader()
+    assert words == []
+    assert "a frame from ada was skipped" in report
+    assert await scenario.run_reader() == ([], [])
 
 
 async def test_regular_runs_in_a_quiet_room_are_not_warned(scenario: Scenario) -> None:

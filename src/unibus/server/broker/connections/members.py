@@ -7,7 +7,7 @@ nats-server reports it.
 import asyncio
 import contextlib
 import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -64,10 +64,10 @@ class MemberConnections:
     async def disconnect(self, user: str, room: str | None) -> None:
         """Close a user's connections and then their deliveries, for `room` or for all rooms."""
         try:
-            await self._conns.kick(self._server_id, self.registry.revoke(user, room))
+            await self._kick(self.registry.revoke(user, room))
             await self._consumers.revoke(user, room)
             if self._consumers.has_pending_revocation(user):  # a leftover consumer cannot reach a disconnected user
-                await self._conns.kick(self._server_id, self.registry.revoke(user))
+                await self._kick(self.registry.revoke(user))
         except BrokerUnavailableError as error:
             await self._on_revocation_failed(error)
 
@@ -82,7 +82,7 @@ class MemberConnections:
                 ),
             )
         self.traffic.ban(user, self._context.monotonic())
-        await self._conns.kick(self._server_id, self.registry.revoke(user))
+        await self._kick(self.registry.revoke(user))
 
     async def disconnect_all(self) -> int:
         """Close all connections and return how many were not already revoked."""
@@ -97,6 +97,13 @@ class MemberConnections:
                 while len(self.registry):
                     self._disconnected.clear()
                     await self._disconnected.wait()
+
+    async def _kick(self, cids: Sequence[int]) -> None:
+        await self._conns.kick(self._server_id, cids)
+        # nats-server keeps reading from a kicked connection for as long as a write to that connection blocks.
+        for cid in cids:
+            if abort := self.registry.relay_aborts.get(cid):
+                abort()
 
     async def _on_connection_event(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
@@ -125,6 +132,6 @@ class MemberConnections:
         """Mark a connection as open, and close it if it is unknown or was revoked during its login."""
         if not self.registry.mark_open(cid):
             try:
-                await self._conns.kick(self._server_id, [cid])
+                await self._kick([cid])
             except BrokerUnavailableError as error:
                 await self._on_revocation_failed(error)

@@ -5,7 +5,7 @@ A connection stays registered from its login request until it is closed or can n
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass
 from operator import countOf
 
@@ -69,6 +69,8 @@ class ConnectionRegistry:
         """The connections in `relayed` whose address a trusted proxy has reported."""
         self.relay_users: dict[int, str | None] = {}
         """The user of each open relay, or None before its login. A relay's buffers can outlive the NATS connection."""
+        self.relay_aborts: dict[int, Callable[[], None]] = {}
+        """For each open relay, a function that closes its connection to nats-server at once."""
 
     def __len__(self) -> int:
         return sum(1 for connection in self._connections.values() if connection.is_open)

@@ -1,0 +1,38 @@
+"""nats-server keeps reading from a kicked connection for as long as a write to that connection blocks."""
+
+import asyncio
+import json
+
+from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, connect_options
+from unibus.model.subjects import room_signals
+
+BLOCKING_MEGABYTES = 30  # more than the socket buffers hold
+
+
+async def test_relayed_connection_cannot_publish_after_its_revocation(harness: BrokerHarness) -> None:
+    mallory, bob = harness.member(ROOM), harness.member(ROOM)
+    to_all = room_signals(ROOM, mallory.user).encode()
+    to_self = room_signals(ROOM, mallory.user, mallory.user).encode()
+    async with (
+        asyncio.timeout(TIMEOUT),
+        harness.connect(bob) as bob_conn,
+        harness.broker.open_relay("192.0.2.1", forwarded=False) as relay,
+    ):
+        signals = await bob_conn.client.subscribe(room_signals(ROOM))
+        await bob_conn.client.flush()
+        nonce = json.loads(relay.greeting.removeprefix(b"INFO "))["nonce"]
+        options = json.dumps({"verbose": False, **connect_options(mallory, nonce)})
+        relay.writer.write(f"CONNECT {options}\r\nPING\r\n".encode())
+        await relay.reader.readuntil(b"PONG\r\n")
+
+        # mallory sends herself many copies of a large signal, and reads none.
+        relay.writer.writelines(b"SUB %s %d\r\n" % (to_self, sid) for sid in range(BLOCKING_MEGABYTES))
+        relay.writer.write(b"PUB %s 1000000\r\n%s\r\n" % (to_self, bytes(1_000_000)))
+        relay.writer.write(b"PUB %s 6\r\nbefore\r\n" % to_all)
+        assert (await signals.next_msg(TIMEOUT)).data == b"before"
+
+        await harness.broker.disconnect(mallory.user)
+        relay.writer.write(b"PUB %s 5\r\nafter\r\n" % to_all)
+        await bob_conn.publish()  # gives mallory's signal the time to arrive
+        await bob_conn.client.publish(room_signals(ROOM, bob.user), b"end")
+        assert (await signals.next_msg(TIMEOUT)).data == b"end"

@@ -294,6 +294,7 @@ def numbers(text: str) -> list[int]:
                 traffic.HIGH_MEMORY_BYTES >> 30,
                 traffic.BYTES_PER_SUBSCRIPTION >> 10,
                 traffic.MAX_CACHED_SUBJECTS,
+                traffic.CLOSING_SECONDS,
                 traffic.BAN_SECONDS,
             ],
         ),

@@ -113,7 +113,9 @@ class MemberConnections:
         if event["client"].get("user") == ingest_login and self.registry.get(cid) is None:
             return
         if message.subject.endswith(".DISCONNECT"):
-            self._on_disconnect(cid, TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"]))
+            # The event takes the client's point of view.
+            sent = TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"])
+            self._on_disconnect(cid, sent, event["received"]["bytes"])
         elif message.subject.endswith(".CONNECT"):
             self._record_origin(cid, event["client"])
             await self._on_connect(cid)
@@ -123,8 +125,11 @@ class MemberConnections:
             connection.address = self.registry.relayed.get(cid) or client.get("host", "")
             connection.started_at = int(datetime.fromisoformat(client["start"]).timestamp())
 
-    def _on_disconnect(self, cid: int, counters: TrafficCounters) -> None:
-        self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._context.monotonic())
+    def _on_disconnect(self, cid: int, counters: TrafficCounters, output_bytes: int) -> None:
+        user = self.registry.user_of(cid)
+        now = self._context.monotonic()
+        self.traffic.on_disconnect(cid, user, counters, now)
+        self.traffic.record_closed_output(user, output_bytes, now)
         self.registry.remove(cid)
         self._disconnected.set()
 

@@ -5,14 +5,15 @@ slow connections are fetched, so thousands of idle ones cost nothing.
 """
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable
+from collections import Counter, defaultdict, deque
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBucket
 from unibus.server.broker.connections.registry import ConnectionRegistry
+from unibus.server.broker.process.config import MAX_PENDING
 from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -39,7 +40,7 @@ BYTES_PER_SUBSCRIPTION = 16 << 10
 BYTES_PER_ROOM = 8 << 10
 """Estimated memory for a connection's permissions in one room."""
 HIGH_MEMORY_BYTES = 2 * MAX_USER_MEMORY
-"""When nats-server uses more memory than this, cached publish subjects count towards a user's memory."""
+"""When nats-server uses more memory than this, cached publish subjects and closed connections count for their user."""
 MAX_CACHED_SUBJECTS = 640
 """Publish subjects that nats-server caches per connection: 512 for routing and 128 for permissions.
 
@@ -48,6 +49,12 @@ most are short, so they are counted only above `HIGH_MEMORY_BYTES`.
 """
 _SLOW_CONSUMER_BYTES = 1 << 20
 """Pending bytes at which a connection counts as slow."""
+CLOSING_SECONDS = 120.0
+"""Seconds for which nats-server keeps a closed connection's output if a write blocks; see `TLS_WRITE_DEADLINE`.
+
+nats-server no longer lists such a connection. Most closed connections have no output left, so their output is counted
+only above `HIGH_MEMORY_BYTES`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +75,7 @@ class TrafficLimiter:
             lambda: (TokenBucket(MESSAGE_RATE, MESSAGE_BURST), TokenBucket(BYTE_RATE, BYTE_BURST))
         )
         self._banned_until: dict[str, float] = {}
+        self._closing: deque[tuple[float, str, int]] = deque()  # the time, user and bytes of each recent disconnect
 
     def count(self, cid: int, user: str, counters: TrafficCounters, now: float) -> None:
         """Charge a user for the increase in a connection's counters."""
@@ -93,6 +101,20 @@ class TrafficLimiter:
         if user:
             self.count(cid, user, counters, now)
         self._counters.pop(cid, None)
+
+    def record_closed_output(self, user: str, size: int, now: float) -> None:
+        """Record that a connection has closed, for which nats-server had queued `size` bytes in its lifetime."""
+        if user and size >= _SLOW_CONSUMER_BYTES:
+            self._closing.append((now, user, min(size, MAX_PENDING)))
+
+    def estimate_closed_output(self, now: float) -> Counter[str]:
+        """Return, by user, the most output that nats-server may still hold for connections that have closed."""
+        while self._closing and now - self._closing[0][0] > CLOSING_SECONDS:
+            self._closing.popleft()
+        sizes: Counter[str] = Counter()
+        for _, user, size in self._closing:
+            sizes[user] += size
+        return sizes
 
     def users_over_limit(self, now: float) -> list[str]:
         """Return the users who exceed a burst limit, and forget the users whose token buckets are full."""
@@ -144,9 +166,10 @@ async def watch_traffic(
                     entry.subscriptions = info.subscriptions
                     entry.published = info.in_msgs
                     traffic.count(info.cid, entry.user, TrafficCounters(info.in_msgs, info.in_bytes), now)
+            closed_output = traffic.estimate_closed_output(now)
             for user in {
                 *traffic.users_over_limit(now),
-                *users_over_memory_limit(registry, slow, high_memory=memory() > HIGH_MEMORY_BYTES),
+                *users_over_memory_limit(registry, slow, closed_output, high_memory=memory() > HIGH_MEMORY_BYTES),
             }:
                 await ban(user)
         except BrokerUnavailableError:
@@ -154,17 +177,19 @@ async def watch_traffic(
 
 
 def users_over_memory_limit(
-    registry: ConnectionRegistry, slow: list[ConnzEntry], *, high_memory: bool = False
+    registry: ConnectionRegistry, slow: list[ConnzEntry], closed_output: Mapping[str, int], *, high_memory: bool = False
 ) -> list[str]:
     """Return the users for whom nats-server holds too much memory.
 
     Args:
         registry: All connections.
         slow: The connections with many pending bytes.
-        high_memory: nats-server uses so much memory that cached subjects are assumed to be long.
+        closed_output: By user, the bytes that nats-server may still hold for closed connections.
+        high_memory: nats-server uses so much memory that cached subjects are assumed to be long, and `closed_output`
+            to be unsent.
     """
     pending_bytes = {info.cid: info.pending_bytes for info in slow}
-    usage: Counter[str] = Counter()
+    usage = Counter(closed_output if high_memory else {})
     for connection in registry.unrevoked():
         usage[connection.user] += pending_bytes.get(connection.cid, 0)
         usage[connection.user] += (

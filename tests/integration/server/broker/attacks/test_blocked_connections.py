@@ -1,10 +1,16 @@
-"""nats-server keeps reading from a kicked connection for as long as a write to that connection blocks."""
+"""While a write to a closed connection blocks, nats-server keeps its output, and keeps reading from it."""
 
 import asyncio
 import json
+from contextlib import AsyncExitStack
 
-from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, connect_options
+import pytest
+
+from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, can_connect, connect_options
+from tests.support.broker.raw_client import log_in
+from tests.support.polling import eventually
 from unibus.model.subjects import room_signals
+from unibus.server.broker.connections import traffic
 
 BLOCKING_MEGABYTES = 30  # more than the socket buffers hold
 
@@ -36,3 +42,26 @@ async def test_relayed_connection_cannot_publish_after_its_revocation(harness: B
         await bob_conn.publish()  # gives mallory's signal the time to arrive
         await bob_conn.client.publish(room_signals(ROOM, bob.user), b"end")
         assert (await signals.next_msg(TIMEOUT)).data == b"end"
+
+
+async def test_output_of_closed_connections_counts_towards_the_memory_limit(
+    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each connection alone stays below the limit, and is closed before the next one opens."""
+    monkeypatch.setattr(traffic, "HIGH_MEMORY_BYTES", 0)
+    monkeypatch.setattr(traffic, "MAX_USER_MEMORY", int(1.5 * BLOCKING_MEGABYTES * 1_000_000))
+    mallory, bob = harness.member(ROOM), harness.member(ROOM)
+    to_self = room_signals(ROOM, mallory.user, mallory.user).encode()
+    async with harness.connect(bob) as bob_conn, AsyncExitStack() as stack:
+        for _ in range(2):
+            _, writer = await log_in(harness.broker.client_port, mallory)
+            stack.callback(writer.transport.abort)
+            await eventually(lambda: harness.broker.status().connections == 2)
+            writer.writelines(b"SUB %s %d\r\n" % (to_self, sid) for sid in range(BLOCKING_MEGABYTES))
+            writer.write(b"PUB %s 1000000\r\n%s\r\n" % (to_self, bytes(1_000_000)))
+            writer.write(b"an invalid line, which closes the connection\r\n")
+            await eventually(lambda: harness.broker.status().connections == 1)
+
+        await harness.log.wait_for("user temporarily banned", user=mallory.user)
+        assert not await can_connect(harness, mallory)
+        assert not bob_conn.closed.is_set()

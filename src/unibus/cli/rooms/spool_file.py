@@ -120,6 +120,13 @@ class Spool:
                 # Moving a row leaves a copy in its old page until that page is freed. This clears the last page too.
                 self._db.execute("DELETE FROM messages")
 
+    def require_deletable(self, message_id: int) -> None:
+        """Raise the error that deleting the messages up to this one would raise. Deleting needs free disk space."""
+        with self._transaction("IMMEDIATE"):
+            self._db.execute("DELETE FROM messages WHERE id <= ?", (message_id,))
+            self._db.execute(f"PRAGMA user_version = {VERSION}")  # a commit would also journal the header's page
+            self._db.rollback()
+
     def first_id(self) -> int | None:
         """Return the oldest message's id, or None if the spool is empty."""
         return self._read_number("SELECT min(id) FROM messages")

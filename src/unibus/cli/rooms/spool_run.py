@@ -161,6 +161,8 @@ class SpoolRun:
         batch = spool.read_batch()
         if not batch:  # the previous sender finished just before it released the lock
             return
+        if not self.sent_count:  # on a full disk, every run would otherwise send this batch again
+            spool.require_deletable(batch[-1][0])
         futures = [room.send_nowait(payload) for _, payload in batch]
         receipts: list[Receipt] = []
         collector = asyncio.create_task(_collect_receipts(futures, receipts), name="collect receipts")

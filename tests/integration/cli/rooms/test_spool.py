@@ -249,6 +249,19 @@ def test_full_disk_discards_nothing(path: Path) -> None:
         assert spool.read_batch() == [(1, b"one")]
 
 
+def test_full_disk_repeats_nothing(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    job = "job" * 100_000
+    save(path, job.encode())
+    with full_disk(max_file_bytes=200_000):  # enough for the state file, but not for the journal of the deletion
+        run = ada.start(*send)
+    result = ada.finish(run)
+    assert result.status == 1
+    assert "free space" in result.err
+
+    ada.run_ok(*send)
+    assert history(ada, room).count(job) == 1
+
+
 @pytest.mark.parametrize("step", [7, 30, 111, 400])
 def test_sent_text_is_overwritten(path: Path, step: int) -> None:
     save(path, *[b"text" * (number * 37 % 100) for number in range(800)])

@@ -82,7 +82,8 @@ class Spool:
         if bound != value:
             raise InvalidInputError(
                 f"the spool {self.path} belongs to the {name.replace('_', ' ')} {bound!r}, not {value!r}: "
-                "use another file, or delete this file to discard its messages"
+                "use another file, or redirect the waiting messages with "
+                f"sqlite3 {shell_quote(self.path)} 'DELETE FROM bindings'"
             )
 
     def append(self, payloads: Sequence[bytes]) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import secrets
+import shlex
 import sqlite3
 import subprocess
 from collections.abc import AsyncIterator
@@ -190,6 +191,15 @@ def test_spool_refuses_another_key_room_or_bus(
         assert result.status == 1
         assert f"belongs to the {name.replace('_', ' ')} 'other'" in result.err
     assert history(ada, send[1]) == ["first"]
+
+
+def test_error_says_how_to_correct_a_mistyped_room(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    ada.run_ok(*OFFLINE, "send", "typo", "--spool", str(path), *IMPATIENT, "two\nlines")
+    program, file, statement = shlex.split(ada.run_error(*send, "refused").rpartition(" with ")[2])
+    assert program == "sqlite3"
+    execute(Path(file), statement)
+    ada.run_ok(*send, "next")
+    assert history(ada, room) == ["two\nlines", "next"]
 
 
 def test_removal_keeps_the_messages(

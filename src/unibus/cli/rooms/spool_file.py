@@ -195,10 +195,9 @@ class Spool:
 
 def _create_private_file(path: Path) -> None:
     """Create the file if it is missing, and check that other users can neither read nor add messages."""
-    if (
-        not WINDOWS and path.parent.stat().st_mode & stat.S_IWOTH
-    ):  # they could plant a journal, which SQLite would apply
-        raise SpoolError(f"every user can write to the directory of {path}: put the spool in a directory of your own")
+    # Whoever can plant a journal can read the messages that SQLite copies to it, or have SQLite apply it.
+    if not WINDOWS and _can_others_write(path.parent.stat()):
+        raise SpoolError(f"other users can write to the directory of {path}: put the spool in a directory of your own")
     if not os.path.lexists(path):
         path.touch(0o600)
     status = path.lstat()
@@ -210,3 +209,12 @@ def _create_private_file(path: Path) -> None:
         raise SpoolError(f"the spool {path} belongs to another user of this machine: give --spool another file")
     if status.st_mode & 0o077:
         raise SpoolError(f"other users can access {path}: if it is meant as a spool, run chmod 600 {shell_quote(path)}")
+
+
+def _can_others_write(directory: os.stat_result) -> bool:
+    """Return whether other users can create files. Root and this user's primary group count as this user."""
+    if directory.st_uid not in {0, os.geteuid()}:
+        return True
+    if directory.st_mode & stat.S_IWGRP and directory.st_gid != os.getegid():
+        return True
+    return bool(directory.st_mode & stat.S_IWOTH)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import secrets
 import shlex
 import sqlite3
@@ -30,6 +31,7 @@ from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 
 OFFLINE = ("--url", "http://127.0.0.1:1")
 IMPATIENT = ("--retry", "1s")
+NOBODY = 65534
 
 
 @pytest.fixture
@@ -318,6 +320,16 @@ def test_unusable_file_is_left_alone(ada: CliUser, path: Path, send: tuple[str, 
     content = path.read_bytes()
     assert error in ada.run_error(*send, "text")
     assert path.read_bytes() == content
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(("owner", "group", "mode"), [(NOBODY, 0, 0o755), (0, NOBODY, 0o775)])
+def test_directory_of_another_user_or_group_is_refused(path: Path, owner: int, group: int, mode: int) -> None:
+    path.parent.chmod(mode)
+    save(path, b"one")  # a umask of 002 lets the user's own group write
+    os.chown(path.parent, owner, group)
+    with pytest.raises(SpoolError, match="a directory of your own"):
+        save(path, b"two")
 
 
 @pytest.mark.parametrize(

@@ -80,10 +80,11 @@ class Spool:
             self._db.execute("INSERT OR IGNORE INTO bindings VALUES (?, ?)", (name, value))
             [bound] = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
         if bound != value:
+            statement = shell_quote("DELETE FROM bindings")
             raise InvalidInputError(
                 f"the spool {self.path} belongs to the {name.replace('_', ' ')} {bound!r}, not {value!r}: "
                 "use another file, or redirect the waiting messages with "
-                f"sqlite3 {shell_quote(self.path)} 'DELETE FROM bindings'"
+                f"sqlite3 {shell_quote(self.path)} {statement}"
             )
 
     def append(self, payloads: Sequence[bytes]) -> bool:

@@ -325,7 +325,7 @@ async def test_refusals_are_counted_and_logged(
     assert counts == [("valid", "1"), ("unknown", "20"), ("none", "1")]
     assert caplog.text.count("from 127.0.0.1 (token: unknown) with 401: missing or unknown token") == 5
     assert caplog.text.count("; room 'ops'; forwarded for '192.0.2.7'") == 5
-    assert "(token: 'writer') with 404: POST /TOKEN/b/c\\rforged" in caplog.text
+    assert "(token: 'writer') with 404: POST /[a token, not shown]/b/c\\rforged" in caplog.text
     assert "tk_" not in caplog.text
 
 

@@ -17,7 +17,7 @@ from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_note, sanitize
 from unibus.cli.rooms.spool_file import Spool, SpoolError
-from unibus.errors import TooLargeError, UnavailableError, UnibusError
+from unibus.errors import InvalidInputError, TooLargeError, UnavailableError, UnibusError
 
 if TYPE_CHECKING:
     from unibus import Client, PublishFuture, Receipt, Room
@@ -63,6 +63,8 @@ class SpoolRun:
 
     async def run(self, path: Path, batches: AsyncIterator[list[bytes]], *, is_stream: bool) -> None:
         """Save `batches` in the spool at `path`, and send until they are stored or the run gives up."""
+        if not self._room.isprintable():  # SQLite cannot save bytes that are not UTF-8
+            raise InvalidInputError(f"invalid room {self._room!a}: give a room's name or id, or @HANDLE")
         key = self._cli.load_identity().device_id
         with closing(Spool(path)) as spool:
             spool.bind("key", key)

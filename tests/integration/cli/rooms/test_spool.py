@@ -204,6 +204,11 @@ def test_error_says_how_to_correct_a_mistyped_room(ada: CliUser, room: str, path
     assert history(ada, room) == ["two\nlines", "next"]
 
 
+def test_room_that_is_not_utf8_is_refused(ada: CliUser, path: Path) -> None:
+    assert ada.run_error("send", "\udcff", "--spool", str(path), "lost").startswith("invalid room")
+    assert not path.exists()
+
+
 def test_removal_keeps_the_messages(
     ada: CliUser, add_user: UserFactory, room: str, path: Path, send: tuple[str, ...]
 ) -> None:

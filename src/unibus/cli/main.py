@@ -74,7 +74,7 @@ _SECTIONS = {
     },
 }
 """The sections of --help, with each command's module and summary."""
-_SECRET_PARAMETERS = {"token", "invite", "ping_url"}
+_SECRET_PARAMETERS = {"token", "invite", "ping_url", "recipients"}  # a backup has its own error for a private key
 _CONTENT_PARAMETERS = {"text", "title", "link", "question", "choices", "code", "diff", "arguments", "words"}
 """Their values go to a room or to another program, and may contain anything."""
 _ALERT_PARAMETERS = {"tags", "firing", "resolved"}

@@ -52,7 +52,7 @@ def test_every_parameter_refuses_a_secret_or_is_known_to_take_one() -> None:
                 assert_hidden(secret, format_usage_error(error))
             else:
                 accepting.add(param.name)
-    expect_secrets = {"token", "invite", "cluster_pass", "routes"}
+    expect_secrets = {"token", "invite", "cluster_pass", "routes", "recipients"}
     content = {"text", "title", "link", "question", "choices", "code", "diff", "arguments", "words"}
     assert accepting == expect_secrets | content | {"tags", "firing", "resolved"}
 
@@ -90,6 +90,7 @@ def test_the_command_line_hides_a_secret_in_any_place(ada: CliUser, room: str, s
         ["room", "create", "--", secret],
         ["user", "withdraw", "--", secret],
         ["join", "--", f"{secret}!"],
+        ["backup", "x.age", f"--encrypt-to={secret}"],
     ]
     for arguments in commands:
         result = ada.run(*arguments)

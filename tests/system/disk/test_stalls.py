@@ -30,6 +30,7 @@ from tests.support.processes import trace_nats_server
 from unibus import Position, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.client._reading import inbox
+from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.crypto.encoding import dump_json
 from unibus.errors import UnavailableError
 from unibus.model import subjects
@@ -350,7 +351,8 @@ async def test_idle_readers_resume_without_a_scan(bus: RunningBus, tmp_path: Pat
 
 
 async def test_follower_waits_for_its_first_request(bus: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inbox, "REPLY_TIMEOUT", 1.0)
+    # The first frame can overtake the reply, and then uses up one idle period of this timeout.
+    monkeypatch.setattr(inbox, "REPLY_TIMEOUT", IDLE_TIMEOUT + 1)
     await send(bus, "new")
     creations = await bus.node.broker.supervisor.running().conns.core.subscribe("$JS.API.CONSUMER.CREATE.>")
     async with bus.connect_as("ada") as ada, slow_reads(bus.data_dir, 1):

@@ -815,6 +815,7 @@ async def test_an_invite_adds_to_rooms_after_a_restart(node: RunningBus, tmp_pat
         assert warning["title"] == "colleague was not added to a room"
 
 
+@pytest.mark.root
 async def test_the_menu_entry_runs_its_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     result, argument = tmp_path / "result", """a "b" $HOME `c` \\ 100%u 'd';\ne"""

@@ -99,7 +99,7 @@ class SpoolRun:
                 await asyncio.sleep(0)  # reading a regular file never yields to the sender
         finally:
             self._end_input()
-            self._last_id = 0  # ends the sender if the next line fails
+            self._last_id = 0  # lets the sender end even if the spool cannot be read
             self._last_id = spool.last_id()
             self._appended.set()
 
@@ -155,7 +155,7 @@ class SpoolRun:
             except UnavailableError as error:
                 self._note_stall(error.message)
                 resume_at = time.monotonic() + max(next(delays), error.retry_after or 0)
-                while time.monotonic() < resume_at and not self._is_out_of_patience():  # noqa: ASYNC110 - two clocks
+                while time.monotonic() < resume_at and not self._is_out_of_patience():  # noqa: ASYNC110 - patience varies
                     await asyncio.sleep(POLL_INTERVAL)
 
     async def _send_batch(self, spool: Spool, client: "Client", room: "Room") -> None:

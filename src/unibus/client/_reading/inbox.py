@@ -118,11 +118,10 @@ class Inbox:
             while not task.done():
                 started_at = self._loop.time()
                 activity = (self._put_count, count_answered())
-                await asyncio.wait({task}, timeout=self._idle_timeout)
+                await asyncio.wait({task}, timeout=self._remaining_silence(active_at))
                 is_active = task.done() or activity != (self._put_count, count_answered())
                 if not is_active and self._was_asked_to_wait(started_at, active_at):
                     continue
-                active_at = self._loop.time()
                 active_seconds += self._idle_timeout
                 is_overdue = active_seconds >= REPLY_TIMEOUT
                 if is_overdue or not is_active:
@@ -130,6 +129,7 @@ class Inbox:
                     was_delayed = await self._probe_until(task)
                     if not task.done() and (is_overdue or not was_delayed):
                         raise TimeoutError
+                active_at = self._loop.time()
             return await task
         finally:
             await cancel_tasks(task)
@@ -140,7 +140,7 @@ class Inbox:
         while not self._messages:
             started_at = self._loop.time()
             try:
-                async with asyncio.timeout(self._idle_timeout):
+                async with asyncio.timeout(self._remaining_silence(active_at)):
                     await self._arrived.wait()
             except TimeoutError:
                 if self._was_asked_to_wait(started_at, active_at):
@@ -148,6 +148,10 @@ class Inbox:
                 await wait_first(self._arrived.wait(), self._probe())
                 if not (self._messages or self._was_asked_to_wait(started_at, active_at)):
                     raise
+
+    def _remaining_silence(self, active_at: float) -> float:
+        """Return the seconds until the idle timeout, which runs from `active_at` or from a later busy notice."""
+        return max(active_at, self._notice_at) + self._idle_timeout - self._loop.time()
 
     def _was_asked_to_wait(self, since: float, active_at: float) -> bool:
         """Return whether a busy notice arrived after `since`. No data has arrived since `active_at` (loop times)."""

@@ -16,6 +16,7 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
+from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
@@ -258,7 +259,13 @@ class RoomReader:
         finished = self._context.finished_deliveries
         previous_token = self._token or (finished.pop() if finished else None)
         token = b64u(secrets.token_bytes(16))
-        subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
+
+        def on_message(msg: Msg) -> None:
+            inbox.put(msg)
+            if inbox.is_node_busy:
+                connection.record_reply()  # a failover for a send that waits too would start the long read again
+
+        subscription = await connection.nats.listen(delivery(self._context.user, token), on_message)
         stack.push_async_callback(_unsubscribe, subscription)
         inbox.confirm_timeouts(partial(self._connections.probe, connection))
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})

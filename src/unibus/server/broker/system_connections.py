@@ -8,10 +8,12 @@ them. Nobody can log in while the AUTH connection is down.
 import asyncio
 import contextlib
 import json
+import math
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 import nats.errors
@@ -25,6 +27,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
+from unibus.server.broker.scan_deadlines import ScanDeadlines
 from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
 from unibus.server.services.limits.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
@@ -44,17 +47,24 @@ _NOT_RESPONDING = "nats-server is not responding"
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)
+Deadline = contextlib.AbstractAsyncContextManager[asyncio.Timeout]
 
 
 @dataclass(frozen=True)
 class SessionJetStream(JetStream):
-    """A JetStream client that turns every failure into BrokerUnavailableError, and fails fast once `lost` is set."""
+    """A JetStream client that turns every failure into BrokerUnavailableError, and fails fast once `lost` is set.
+
+    Attributes:
+        start_deadline: Limits each request in place of `timeout`.
+    """
 
     lost: asyncio.Future[str]
+    start_deadline: Callable[[], Deadline] | None = None
 
     async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
         run_once = super()._run
-        return await _run_request(lambda: run_once(operation), self.lost, self.timeout)
+        deadline = self.start_deadline() if self.start_deadline else asyncio.timeout(self.timeout)
+        return await _run_request(lambda: run_once(operation), self.lost, deadline)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +75,7 @@ class SystemConnections:
         lost: Resolves to the reason when any connection closes permanently.
         min_scan_timeout: The least number of seconds to wait for a request that may read much of the store. Only a
             standalone node sets it: any other nats-server may lose a request in an election.
+        scan_deadlines: Lets a cluster wait longer for those requests, while a node is reading.
     """
 
     core: nats_compat.HardenedClient
@@ -73,6 +84,7 @@ class SystemConnections:
     lost: asyncio.Future[str]
     _closed: tuple[asyncio.Event, ...]
     min_scan_timeout: float = 0.0
+    scan_deadlines: ScanDeadlines = field(default_factory=ScanDeadlines)
 
     @classmethod
     async def connect(
@@ -127,10 +139,14 @@ class SystemConnections:
         """Return the timeout for a request that may read much of the store, which is at least `seconds`."""
         return max(seconds, self.min_scan_timeout)
 
-    @property
-    def scan_js(self) -> SessionJetStream:
+    def scan_deadline(self, seconds: float) -> Deadline:
+        """Like `asyncio.timeout`, for a block that may wait for a long read of the store."""
+        return self.scan_deadlines.timeout(self.scan_timeout(seconds))
+
+    def scan_js(self, seconds: float | None = None) -> SessionJetStream:
         """Like `js`, for requests that may read much of the store. nats-server cannot cancel such a read."""
-        return self.js.with_timeout(self.scan_timeout(JETSTREAM_TIMEOUT))
+        start_deadline = partial(self.scan_deadline, seconds or JETSTREAM_TIMEOUT)
+        return SessionJetStream(self.core, math.inf, self.lost, start_deadline)
 
     @property
     def system_js(self) -> SessionJetStream:
@@ -186,7 +202,8 @@ class SystemConnections:
 
     async def _request_json(self, client: Client, subject: str, body: object, timeout: float) -> dict[str, object]:
         data = b"" if body is None else dump_json(body)
-        reply = await _run_request(lambda: client.request(subject, data, timeout=timeout), self.lost, timeout)
+        request = partial(client.request, subject, data, timeout=timeout)
+        reply = await _run_request(request, self.lost, asyncio.timeout(timeout))
         try:
             return dict(json.loads(reply.data))
         except (ValueError, TypeError) as error:
@@ -280,14 +297,14 @@ async def _connect_once(
     return client, closed
 
 
-async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], timeout: float) -> T:
+async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], deadline: Deadline) -> T:
     """Send a request to nats-server and turn any failure into BrokerUnavailableError.
 
     There are no responders while nats-server reloads its configuration. A request without responders had no effect, so
     it is retried.
     """
     try:
-        async with asyncio.timeout(timeout):
+        async with deadline:
             while True:
                 with contextlib.suppress(nats.errors.NoRespondersError):
                     return await _unless_lost(request(), lost)

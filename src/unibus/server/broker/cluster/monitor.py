@@ -28,12 +28,17 @@ from unibus.server.broker.system_connections import SystemConnections
 
 RECORDS_STREAM = "KV_unibus"
 """The stream behind the KV bucket of records, which the KV store creates."""
+LEADER_STALLED = "a node is busy reading stored messages: retain less, or use a faster disk"
 _STATUS_INTERVAL = 1.0
 _IDLE_STATUS_INTERVAL = 2.0
 _IDLE_POLL_INTERVAL = 15.0
 _IDLE_AFTER = 10.0
 """Seconds for which the cluster must be healthy, and its messages and blobs unchanged, to count as idle."""
 _STREAM_INFO_TIMEOUT = 2.0
+STABLE_AFTER = 15.0
+"""Seconds after a disruption in which elections end, and the requests that they lost time out."""
+_STABLE_WITHOUT_A_NODE_AFTER = 250.0
+"""Seconds. nats-server keeps assigning consumers to a node that has crashed, for up to four minutes."""
 
 
 class ClusterMonitor:
@@ -67,6 +72,8 @@ class ClusterMonitor:
         self._last_nats_state: object = None
         self._last_cluster_state: object = None
         self._polled_at = self._changed_at = time.monotonic()
+        self._topology: dict[str, object] = {}
+        self._disrupted_at = time.monotonic()
         self._active = asyncio.Event()
         self._active.set()
         self.reason = "waiting for the cluster"
@@ -77,6 +84,18 @@ class ClusterMonitor:
     def interval(self) -> float:
         """Seconds until nats-server's status should be fetched for the next `poll`."""
         return _STATUS_INTERVAL if self._active.is_set() else _IDLE_STATUS_INTERVAL
+
+    @property
+    def is_stable(self) -> bool:
+        """Whether the nodes and leaders have been the same for so long that no request in flight should be lost."""
+        if self.status is None or self.status.leader is None:
+            return False
+        is_complete = len(self.peers) + 1 >= self.status.size
+        return time.monotonic() - self._disrupted_at >= (STABLE_AFTER if is_complete else _STABLE_WITHOUT_A_NODE_AFTER)
+
+    def record_disruption(self) -> None:
+        """Note that requests may have been lost."""
+        self._disrupted_at = time.monotonic()
 
     async def poll(self, nats_status: NatsStatus, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if a nats-server has joined, left or restarted.
@@ -100,6 +119,7 @@ class ClusterMonitor:
         self._polled_at = time.monotonic()
         self._last_nats_state = nats_state
         peers = view.parse_peers(await self._conns.request_system(f"{nats_status.server_id}.ROUTEZ"))
+        self._track_topology(servers=[peer.server for peer in peers], leader=routes.leader)
         streams: dict[str, ReplicationState] = {}
         reason = view.find_quorum_problem(routes, peers, len(self._cluster.peers) + 1)
         try:
@@ -112,7 +132,10 @@ class ClusterMonitor:
                 await self._loss_detector.check_at_start(self._conns, replicated=streams[STREAM].replicas > 1)
                 self._loss_checked = True
         except BrokerUnavailableError as error:
-            reason = f"waiting for the cluster: {error.message}"
+            is_stalled = isinstance(error.__cause__, TimeoutError) and self._conns.scan_deadlines.is_postponed
+            reason = f"waiting for the cluster: {LEADER_STALLED if is_stalled else error.message}"
+        if STREAM in streams:  # a stalled leader does not describe its stream
+            self._track_topology(stream_leader=streams[STREAM].leader)
         self._set_reason(reason)
         self.status = view.build_status(routes, peers, streams, moving=self._moving)
         self.peers = {peer.name: peer.server for peer in peers}
@@ -141,6 +164,12 @@ class ClusterMonitor:
     async def close(self) -> None:
         """Cancel the cleanup of orphaned consumers."""
         await cancel_tasks(self._cleanup_task)
+
+    def _track_topology(self, **observed: object) -> None:
+        topology = self._topology | observed
+        if topology != self._topology:
+            self._topology = topology
+            self.record_disruption()
 
     def _track_activity(self, state: object, *, healthy: bool) -> None:
         if not healthy or state != self._last_cluster_state:

@@ -271,10 +271,11 @@ class ConsumerManager:
         finally:
             del self._opening[delivery]
 
-    def _wait_for_turn(self, delivery: registry.Delivery) -> contextlib.AbstractAsyncContextManager[None]:
-        if self._identity is not None:
-            return contextlib.nullcontext()  # a retry must not wait for a request that an election has lost
-        return self._opening_locks.setdefault((delivery.user, delivery.room), asyncio.Lock())
+    def _wait_for_turn(self, delivery: registry.Delivery) -> asyncio.Lock:
+        key = (delivery.user, delivery.room)
+        if self._identity is not None and not self._conns.scan_deadlines.is_postponed:
+            self._opening_locks.pop(key, None)  # a retry must not wait for a request that an election has lost
+        return self._opening_locks.setdefault(key, asyncio.Lock())
 
     async def _start_delivery(self, request: registry.DeliveryRequest) -> dict[str, object]:
         """Make JetStream push the room's frames to the reader, and return the response."""
@@ -327,7 +328,7 @@ class ConsumerManager:
         """Create the delivery's consumer and return JetStream's consumer info."""
         server_id = self._identity.server_id if self._identity else None
         conns = self._conns
-        js = conns.js if self._identity else conns.js.with_timeout(conns.scan_timeout(CREATE_TIMEOUT))
+        js = conns.scan_js() if self._identity else conns.scan_js(CREATE_TIMEOUT)
         try:
             # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
             info = await js.request_or_none(
@@ -337,7 +338,8 @@ class ConsumerManager:
         except BrokerUnavailableError as error:
             # While nobody sends, nats-server answers the health polls during a creation, however long that takes.
             if self._identity is None and isinstance(error.__cause__, TimeoutError):
-                resolve_future(conns.lost, f"nats-server did not create a consumer within {js.timeout:g} s")
+                timeout = conns.scan_timeout(CREATE_TIMEOUT)
+                resolve_future(conns.lost, f"nats-server did not create a consumer within {timeout:g} s")
             raise
         if info is None:
             raise BrokerUnavailableError("the message stream is missing: restore a backup")
@@ -419,6 +421,9 @@ class ConsumerManager:
         identity = self._identity
         token = deletion.delivery.token
         leader = await fetch_leader(self._conns, identity.node) if identity else None
+        if identity is not None and deletion.revoked:
+            # Stop waiting for a slow creation, because the removed reader could subscribe through another node.
+            self._consumer_locks.pop(token, None)
         deleted = await self._delete_consumer(token)
         if not deleted and identity is not None:
             if deletion.leader != leader:

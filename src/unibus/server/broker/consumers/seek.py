@@ -21,7 +21,7 @@ MICROSECONDS = 1_000_000
 
 async def find_last(conns: SystemConnections, room: str) -> int:
     """Ask the stream's leader for the sequence of the room's last frame, which is 0 if there is none."""
-    message = await conns.scan_js.get_message(STREAM, subject=room_messages(room))
+    message = await conns.scan_js().get_message(STREAM, subject=room_messages(room))
     return 0 if message is None else message.sequence
 
 

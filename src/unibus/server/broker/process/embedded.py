@@ -103,7 +103,8 @@ class EmbeddedNats:
         self._write_monitor = asyncio.create_task(self._monitor_writes(conns), name="write error monitor")
 
     async def _monitor_writes(self, conns: SystemConnections) -> None:
-        self._write_error = await wait_for_write_error(conns, self._options)
+        if self._process is not None:
+            self._write_error = await wait_for_write_error(conns, self._options, self._process.write_error_logged)
 
     async def reload_certificates(self) -> None:
         """Make nats-server reload its certificates. It reauthenticates all connections, which clients do not notice."""

@@ -1,7 +1,7 @@
 """Starts and stops the nats-server process, which must never outlive the daemon, and relays its log.
 
-The log is for display only. Anyone who can reach a port can forge whole lines of it, prefix included, so nothing may be
-decided from its text.
+Anyone who can reach a port can forge whole lines of the log, prefix included. A line may therefore prompt a question to
+nats-server, but nothing else may be decided from its text.
 """
 
 import asyncio
@@ -49,7 +49,12 @@ def _soft_memory_limit() -> int:
 
 
 class NatsProcess:
-    """A nats-server process. `exited` completes with a description of its exit status."""
+    """A nats-server process.
+
+    Attributes:
+        exited: Completes with a description of the exit status.
+        write_error_logged: Set by each line of the log that mentions a write error.
+    """
 
     def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, route_log: RouteLog) -> None:
         self._process = process
@@ -60,6 +65,7 @@ class NatsProcess:
         self._draining = False
         self._client_throttle = LogThrottle()
         self._prefix_throttle = LogThrottle()
+        self.write_error_logged = asyncio.Event()
         self.exited: asyncio.Task[str] = asyncio.create_task(self._relay_log(), name="nats-server output")
 
     @classmethod
@@ -193,6 +199,8 @@ class NatsProcess:
         if level in {"WRN", "ERR", "FTL"}:
             self._route_log.feed(text, asyncio.get_running_loop().time())
             self._log_throttled(text)
+            if " write error: " in text:
+                self.write_error_logged.set()
         else:
             self._log.debug("nats-server", line=text)
 

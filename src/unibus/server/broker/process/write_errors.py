@@ -1,7 +1,6 @@
 """Detects, through the system account, that JetStream has stopped storing messages after a failed write."""
 
 import asyncio
-import contextlib
 import json
 
 from nats.aio.msg import Msg
@@ -29,12 +28,13 @@ class _Healthz(BaseModel):
     errors: list[_HealthError] = []
 
 
-async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions) -> str:
+async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions, suspected: asyncio.Event) -> str:
     """Wait until this node's nats-server has a write error that only a restart clears.
 
     Args:
         conns: The daemon's connections to nats-server.
         options: The node's settings.
+        suspected: Set whenever nats-server's log mentions a write error. Such a line can be forged.
 
     Returns:
         The cause, such as "no space left on device".
@@ -54,11 +54,18 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions)
             return _DISK_FULL
         if options.cluster is None and await _is_store_busy(conns):
             continue
-        with contextlib.suppress(BrokerUnavailableError):  # an unresponsive nats-server is the supervisor's concern
+        # A follower cannot test whether its store is busy, so a cluster's node asks only if it has a reason.
+        if options.cluster is not None and not suspected.is_set():
+            continue
+        suspected.clear()
+        try:
             health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
-            for entry in health.errors:
-                if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
-                    return entry.error.rpartition(": ")[2]
+        except BrokerUnavailableError:  # an unresponsive nats-server is the supervisor's concern
+            suspected.set()
+            continue
+        for entry in health.errors:
+            if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
+                return entry.error.rpartition(": ")[2]
 
 
 async def _is_store_busy(conns: SystemConnections) -> bool:

@@ -18,15 +18,15 @@ from dataclasses import dataclass
 import nats.errors
 from nats.aio.msg import Msg
 from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
-from pydantic import BaseModel, RootModel
+from pydantic import BaseModel
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
 from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
+from unibus.server.broker.stream.raftz import RaftNode, fetch_raftz
 from unibus.server.broker.system_connections import SystemConnections
 
-_ACCOUNT = "CORE"
 _BATCH_SIZE = 256
 _INFO_TIMEOUT = 2.0
 _READ_TIMEOUT = 10.0
@@ -97,14 +97,6 @@ class StreamPlacement(BaseModel):
     def under_replicated(self) -> bool:
         """Whether fewer nodes hold the stream than are configured."""
         return len(self.members) < self.config.num_replicas
-
-
-class _RaftNode(BaseModel):
-    committed: int
-    applied: int
-
-
-_Raftz = RootModel[dict[str, dict[str, _RaftNode]] | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,11 +189,8 @@ class _Replica:
             raise self._unavailable("is not loaded")
         return state
 
-    async def fetch_raft_node(self) -> _RaftNode:
-        group = self.stream.cluster.raft_group
-        request = {"server_name": self.node, "exact_match": True, "account": _ACCOUNT, "group": group}
-        report = await self.conns.query(_Raftz, "PING.RAFTZ", request)
-        raft_node = (report.root or {}).get(_ACCOUNT, {}).get(group)
+    async def fetch_raft_node(self) -> RaftNode:
+        raft_node = await fetch_raftz(self.conns, self.node, self.stream.cluster.raft_group)
         if raft_node is None or not raft_node.committed:
             raise self._unavailable("is not replicating")
         return raft_node
@@ -244,7 +233,7 @@ class _Replica:
     async def _fetch(self, consumer: str) -> list[Msg]:
         retry_until = time.monotonic() + _READ_TIMEOUT
         try:
-            async with asyncio.timeout(self.conns.scan_timeout(_READ_TIMEOUT)):
+            async with self.conns.scan_deadline(_READ_TIMEOUT):
                 while True:
                     batch, status = await self._request_batch(consumer)
                     if status is None or status in _END_OF_STREAM:

@@ -14,8 +14,10 @@ from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
 from unibus.server.broker.consumers.seek import has_frames_after
+from unibus.server.broker.scrub.inspection import describe
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream.jsz import fetch_jsz
+from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.raftz import fetch_raftz
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
@@ -46,18 +48,25 @@ class IdleReaders:
             return after
 
     async def _skip_in_cluster(self, room: str, after: int) -> int:
-        """Skip only what every connected replica has stored.
+        """Skip only if one leader reports both the end of the stream and the room's last frame.
 
-        Any of those replicas could answer as a deposed leader, and report an old frame as the room's last.
+        A deposed leader could report an old frame as the room's last. A Raft term has at most one leader, so every
+        connected replica must be in the same term, both before and after the two requests.
         """
         await self.check_leader()
-        peers = await self._fetch_peers()
-        reports = await asyncio.gather(*(fetch_jsz(self.conns, node) for node in (self.options.node, *peers)))
-        end = min((report.replicas[STREAM].last_seq for report in reports if STREAM in report.replicas), default=0)
+        terms = await self._fetch_terms()
+        if len(set(terms.values())) > 1:
+            return after
+        end = (await rooms_stream.fetch_state(self.conns)).last
         if end <= after or await has_frames_after(self.conns, room, after):
             return after
-        return end if await self._fetch_peers() == peers else after
+        return end if await self._fetch_terms() == terms else after
 
-    async def _fetch_peers(self) -> set[str]:
+    async def _fetch_terms(self) -> dict[str, int]:
+        """Return the Raft term of each connected replica, by node. A stream with one replica has no terms."""
+        stream = await describe(self.conns, STREAM, self.options.node)
+        group = stream.cluster.raft_group if stream else ""
         routes = await self.conns.request_system(f"{self.conns.server_id}.ROUTEZ")
-        return {peer.name for peer in view.parse_peers(routes)}
+        nodes = [self.options.node, *(peer.name for peer in view.parse_peers(routes))]
+        reports = await asyncio.gather(*(fetch_raftz(self.conns, node, group) for node in nodes))
+        return {node: report.term for node, report in zip(nodes, reports, strict=True) if report is not None}

@@ -25,6 +25,7 @@ from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
+from unibus.server.broker.session.cluster_reads import share_reads
 from unibus.server.broker.session.idle_readers import IdleReaders
 from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
@@ -196,6 +197,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     if options.is_standalone:
         scope.tasks.spawn(ingest.run_group_commit(), "group commit")
         scope.tasks.spawn(monitor.watch_reads(consumers.send_busy_notices), "busy notices")
+    elif monitor.cluster is not None:
+        scope.tasks.spawn(share_reads(monitor, monitor.cluster, consumers.send_busy_notices), "busy notices")
     await ingest.start()
 
     if context.peers is not None:

@@ -104,7 +104,7 @@ async def find_newest(conns: SystemConnections, room: str) -> StoredFrame | None
 
 async def _find_frame(conns: SystemConnections, query: dict[str, object]) -> StoredFrame | None:
     # `get_message` would parse the headers, which a sender may have malformed.
-    response = await conns.scan_js.request_or_none(f"STREAM.MSG.GET.{STREAM}", query)
+    response = await conns.scan_js().request_or_none(f"STREAM.MSG.GET.{STREAM}", query)
     if response is None:
         return None
     message = response["message"]
@@ -123,7 +123,7 @@ async def find_last_before(conns: SystemConnections, room: str, timestamp: float
         # Search all rooms, so that a damaged replica cannot skip past a quiet room's frames.
         if (first := await conns.js.find_sequence_at(STREAM, room_messages("*"), timestamp)) is not None:
             return first - 1
-        newest = await conns.scan_js.get_message(STREAM, subject=room_messages(room))
+        newest = await conns.scan_js().get_message(STREAM, subject=room_messages(room))
         if newest is None:
             return 0
         if newest.timestamp < timestamp:
@@ -144,7 +144,7 @@ async def fetch_frames(
     deadline = loop.time() + time_limit
     silence_timeout = conns.scan_timeout(_IDLE_TIMEOUT)  # nats-server may read many blocks to find the next frame
     last_frame_at = loop.time()
-    async with asyncio.timeout(silence_timeout) as silence:
+    async with conns.scan_deadline(silence_timeout) as silence:
         while len(frames) < count:
             request = {"batch": count - len(frames), "no_wait": True}
             await conns.core.publish(subject, dump_json(request), reply=inbox.subject)
@@ -180,7 +180,7 @@ async def _header_consumer(conns: SystemConnections, room: str, after: int) -> A
         inactive_threshold=_IDLE_TIMEOUT,
         mem_storage=True,
     )
-    consumer = await conns.scan_js.add_consumer(STREAM, config)
+    consumer = await conns.scan_js().add_consumer(STREAM, config)
     if consumer.num_pending is None:
         raise BrokerUnavailableError("invalid CONSUMER.CREATE response from nats-server")
     yield consumer.name, consumer.num_pending

@@ -273,6 +273,6 @@ class RetentionEnforcer:
             yield step_end
 
     async def _purge_atomically(self, room: str, end: int) -> int:
-        js = self._conns.js.with_timeout(self._conns.scan_timeout(PURGE_TIMEOUT))
+        js = self._conns.scan_js(PURGE_TIMEOUT)
         async with self._purging():
             return await js.purge(STREAM, room_messages(room), before=end + 1)

@@ -151,7 +151,7 @@ class SenderPurger:
 
     async def _request_purge(self, subject: str, end: int) -> int:
         async with self._purging():
-            return await self._conns.scan_js.purge(STREAM, subject, before=end + 1)
+            return await self._conns.scan_js().purge(STREAM, subject, before=end + 1)
 
     async def _hide(self, purge: UnfinishedPurge) -> int:
         """Hide the frames of `purge`, and return its last sequence."""

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 import nats.errors
+from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
 
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus._machine.server_layout import RECOVERY_TIMEOUT
@@ -54,7 +56,7 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
             request = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK_BYTES}
             state = rooms_stream.parse_snapshot_state(await conns.js.request(f"STREAM.SNAPSHOT.{STREAM}", request))
             with path.open("xb") as file:
-                while (chunk := await chunks.next_msg(timeout=conns.scan_timeout(CHUNK_TIMEOUT))).data:
+                while (chunk := await _receive_chunk(conns, chunks)).data:
                     await asyncio.to_thread(file.write, chunk.data)
                     if chunk.reply:  # only some chunks need an acknowledgement
                         await conns.core.publish(chunk.reply)
@@ -69,6 +71,11 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
         )
     config = await conns.js.stream_config(STREAM) or {}  # from the stream's leader, which may be another node
     return replace(state, nats_server=config.get("metadata", {}).get("_nats.ver", ""))
+
+
+async def _receive_chunk(conns: SystemConnections, chunks: Subscription) -> Msg:
+    async with conns.scan_deadline(CHUNK_TIMEOUT):
+        return await chunks.next_msg(timeout=None)
 
 
 async def load(

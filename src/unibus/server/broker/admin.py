@@ -57,14 +57,18 @@ class StreamAdmin:
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
         """Trial-restore a snapshot and describe the message loss, if there is any."""
-        conns = self._supervisor.running().conns
-        current = await rooms_stream.fetch_state(conns)
-        await self._loss_detector.update(conns)
+        session = self._supervisor.running()
+        current = await rooms_stream.fetch_state(session.conns)
+        if session.scrubber.padder.last_sequence >= state.last:
+            current = state  # the purged padding would excuse the missing frames
+        await self._loss_detector.update(session.conns)
         try:
             restored = await trial_restore(path, state, self._options.binary)
         except UpgradeRequiredError as error:
             raise NodeOutdatedError(f"on node {self._options.node}, {error.message}, or use another node") from error
-        return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
+        if unreadable := describe_unreadable(state, current, restored):
+            await session.scrubber.contain_message_damage()
+        return self._options.redact_paths(self._loss_detector.loss) or unreadable
 
     async def capacity(self) -> Capacity:
         """Return the space available for an import, within the storage limit and the free space of this node's disk."""

@@ -28,6 +28,7 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
 from unibus.server.broker.scrub import rebuild
 from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
+from unibus.server.broker.scrub.padding import PADDING_SUBJECTS, BlockPadder
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import LossDetector
@@ -72,6 +73,7 @@ class Scrubber:
         log: Receives changes of status.
 
     Attributes:
+        padder: Closes the last block of a damaged stream that has only one replica.
         records_damaged: Whether two readings found the local records replica damaged, and no later reading found it
             intact. Never set if the stream has only one replica, so that the bus can still be backed up from the
             daemon's copy.
@@ -96,9 +98,11 @@ class Scrubber:
         self._local_report = _Report(replicas={name: _status(name, node, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
         self._scrub_errors: dict[str, str] = {}
+        self._padding_errors: dict[str, str] = {}
         self._rebuild_error = ""
         self._unfinished_since: float | None = None
         self._wake = asyncio.Event()
+        self.padder = BlockPadder(conns, loss_detector if options.cluster is None else None)
         self.records_damaged = False
 
     @property
@@ -114,6 +118,11 @@ class Scrubber:
     def problems(self) -> list[str]:
         """Reasons for `/healthz` to report this node as degraded."""
         problems = [str(status) for status in self.replicas if status.damaged]
+        problems += [
+            f"a crash could lose new {CONTENTS[name]}, which cannot be kept apart from the damage ({error}): "
+            "free space, or restore a backup"
+            for name, error in self._padding_errors.items()
+        ]
         messages = self._local_report.replicas.get(STREAM)
         if self._cluster is not None and messages is not None and messages.state == "unverified":
             problems.append(str(messages))
@@ -194,6 +203,24 @@ class Scrubber:
         if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
             raise BrokerUnavailableError("a stream changed its leader during the backup: try again")
 
+    async def contain_message_damage(self) -> None:
+        """Protect new messages from damage that a backup or a verification has found, and scrub again."""
+        with contextlib.suppress(BrokerUnavailableError):
+            if stream := await describe(self._conns, STREAM, self._node):
+                await self._contain_damage(stream)
+        self._wake.set()  # a scrub in progress takes the purged padding for the missing messages
+
+    async def _contain_damage(self, stream: StreamPlacement) -> None:
+        """Keep new entries out of a damaged block, unless other replicas store them too."""
+        if stream.cluster.replicas or stream.name not in PADDING_SUBJECTS:
+            return
+        try:
+            await self.padder.pad_last_block(stream.name)
+        except BrokerUnavailableError as error:
+            self._padding_errors[stream.name] = error.message
+        else:
+            self._padding_errors.pop(stream.name, None)
+
     async def _verify(self, stream: StreamPlacement, node: str) -> ReplicaStatus:
         try:
             result = await self._inspect(stream, node)
@@ -254,6 +281,7 @@ class Scrubber:
         if stream is None and name == STREAM:
             return False  # the stream is about to be created or loaded, and must not be read before it is verified
         self._local_report.replicas.pop(name, None)
+        self._padding_errors.pop(name, None)
         if name == RECORDS_STREAM:
             self.records_damaged = False
         return True
@@ -264,6 +292,10 @@ class Scrubber:
         if previous == "rebuilding" and stream.cluster.desired is not None:
             return False
         result = await inspect(self._conns, stream, self._node)
+        if result.lost:
+            await self._contain_damage(stream)  # harmless, so it does not wait for a second reading
+        else:
+            self._padding_errors.pop(name, None)
         if result.lost and previous != "damaged":
             # Stop reads at once, but raise the alarm only if a second reading agrees.
             self._set_state(name, "unverified")
@@ -276,7 +308,7 @@ class Scrubber:
         if result.lost:
             self._set_state(name, "damaged", str(result))
             await self._isolate(stream)
-            return not stream.cluster.replicas
+            return not stream.cluster.replicas and name not in self._padding_errors
         if name == STREAM and (result.intact or await self._is_vouched_for(stream, result)):
             self._loss_detector.replica_suspect = False
             self._local_report.matches_reachable = True

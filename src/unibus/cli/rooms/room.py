@@ -149,7 +149,8 @@ def _print_usage(cli: CliContext) -> None:
                 describe_retention(room.retention.max_age, room.retention.max_bytes),
             ]
         )
-    cli.print_table(values, ["name", "frames", "messages (estimate)", "files", "last message", "id", "retains"], rows)
+    headings = ["name", "frames", "size of messages (estimate)", "size of files", "last message", "id", "retains"]
+    cli.print_table(values, headings, rows)
 
 
 @command.command("show")

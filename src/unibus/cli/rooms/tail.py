@@ -398,7 +398,7 @@ class _Printer:
                 _explain_question(message.id, message.question, client, self._selection.names[room])
 
     async def print_latest(self, room: "Room") -> None:
-        """Print each member's latest message, and then the members without a message."""
+        """Print each member's latest message, and then the members who can send but have no message."""
         prefix = self._selection.prefix(room)
         self.note_new_hosts(room)
         latest = await room.latest(on_rejected=partial(_report_rejected, prefix))
@@ -406,7 +406,8 @@ class _Printer:
             self._write(room, message, with_date=True)
         origin = {"room": room.name, "room_id": room.id} if self._selection.is_several else {}
         print_text = print_note if self._raw else print_line
-        for handle in sorted(room.members.keys() - latest.keys()):
+        writers = {handle for handle, role in room.members.items() if role != "reader"}
+        for handle in sorted(writers - latest.keys()):
             if self._as_json:
                 print_json({**origin, "position": None, "sent_at": None, "handle": handle})
             else:

@@ -125,6 +125,13 @@ def test_latest_lists_every_added_member(ada: CliUser, room: str, add_user: User
     assert "cannot be combined" in ada.run_error("tail", room, "--latest", "--durable", "name", status=2)
 
 
+def test_latest_expects_no_message_from_a_reader(ada: CliUser, room: str, add_user: UserFactory) -> None:
+    add_user("dashboard")
+    ada.run_ok("room", "add", room, "dashboard", "--role", "reader")
+    assert ada.run_ok("tail", room, "--latest") == "no message found from ada\n"
+    assert [row["handle"] for row in ada.run_json("tail", room, "--latest")] == ["ada"]
+
+
 def test_raw_writes_only_payloads(ada: CliUser, room: str) -> None:
     payload = b"\xff\x1b[31m\r\nsecond line"
     ada.run_ok("send", room, "--whole", stdin=payload)

@@ -63,7 +63,7 @@ def world() -> Theft:
 
 
 def test_every_record_type_can_be_described() -> None:
-    assert {*DIRECTORY_TYPES, *ROOM_TYPES} - set(_TEXTS) == {"device.request", "device.revoke", "room.retention"}
+    assert {*DIRECTORY_TYPES, *ROOM_TYPES} - set(_TEXTS) == {"device.request", "room.retention"}
 
 
 def test_founder_is_not_shown_everyone_ever_added(world: Theft) -> None:

@@ -35,11 +35,12 @@ _TEXTS = {
     "user.join": "invited {user}, who joined the bus",
     "user.role": "made {user} {role}",
     "user.revoke": "revoked {user}",
-    "user.lock": "locked {user}",
+    "user.lock": "locked {user} (devices: {devices})",
     "user.rekey": "replaced the user key",
     "invite.create": "created an invite for a new {role}",
     "invite.withdraw": "withdrew an invite",
     "device.add": "added the device {name}",
+    "device.revoke": "revoked {devices}",
     "recovery.replace": "replaced the recovery code",
     "room.create": "created the room",
     "room.add": "added {user} as {role}",
@@ -213,7 +214,13 @@ class Reviewer:
         return [record]
 
     def _group_key(self, record: Record) -> object:
-        return self._signer(record), record.type, self._subject(record), getattr(record.body, "role", None)
+        role = getattr(record.body, "role", None)
+        return self._signer(record), record.type, self._subject(record), role, self._revoked_names(record)
+
+    def _revoked_names(self, record: Record) -> str:
+        """Return the names of the devices that a record revokes. A user's device names are never reused."""
+        keys = record.body.devices if isinstance(record.body, bodies.DeviceRevoke | bodies.UserLock) else ()
+        return ", ".join(self.directory.devices[DeviceId(key)].name for key in keys)
 
     def _find_records_to_undo(self, selected: Sequence[Record]) -> list[Record]:
         """Return the records that get undo commands: normally the first record about each subject.
@@ -238,11 +245,10 @@ class Reviewer:
         match record.body:
             case bodies.DeviceAdd(name=None):
                 return "created a recovery code"
-            case bodies.DeviceRevoke(devices=keys):
-                return f"revoked {', '.join(self.directory.devices[DeviceId(key)].name for key in keys)}"
             case bodies.RoomRetention() as body:
                 return f"set retention to {' '.join(_retention_options(body)) or 'no limit'}"
-        fields = dict(record.body) | {"user": self.directory.handle_of(self._subject(record))}
+        user = self.directory.handle_of(self._subject(record))
+        fields = dict(record.body) | {"user": user, "devices": self._revoked_names(record)}
         return _TEXTS[record.type].format_map(fields)
 
     def _undo_on_bus(self, record: Record) -> tuple[str, ...]:

@@ -110,6 +110,29 @@ def test_recovered_machine_finds_the_swapped_room(machine: MachineFactory) -> No
     assert "not in a room called 'ops'" in fail(new, "send", "ops", "secret")
 
 
+def test_recovery_names_every_device_that_the_thief_changed(machine: MachineFactory) -> None:
+    ada, bob, new = machine("admin"), machine("member"), machine()
+    code = unibus.admin.new_recovery_code()
+    names = ("desktop", "laptop")
+
+    async def steal(thief: unibus.Client, victim: unibus.Client) -> None:
+        for name in names:
+            await thief.devices.add(name, unibus.profiles.new_identity(ada.home / f"{name}.nk"))
+            await thief.devices.revoke(name)
+            await victim.devices.add(name, unibus.profiles.new_identity(bob.home / f"{name}.nk"))
+            await thief.devices.lock(bob.handle, keep=["first"])
+
+    act(steal, ada, bob)
+    act(lambda client: client.devices.set_recovery_code(code), ada)  # last, or each lock would need the code
+    (new.home / "code").write_text(code)
+    (new.home / "code").chmod(0o600)
+    output = succeed(new, "recovery", "use", "--recovery-file", "code", "--since", "1h").out
+    for name in names:
+        assert f"/first added the device {name}\n" in output
+        assert f"/first revoked {name}\n" in output
+        assert f"/first locked {bob.handle} (devices: {name})\n" in output
+
+
 def test_commands_restore_the_swapped_room(machine: MachineFactory) -> None:
     ada, bob, eve = machine("member"), machine("member"), machine("member")
 

@@ -969,12 +969,30 @@ async def test_reply_whose_acknowledgement_is_lost_is_stored_once(
     assert (bool(lost), [message.text for message in await room.history()]) == (True, ["job", "reply"])
 
 
-async def test_jobs_that_retention_removed_are_reported(
+async def test_new_queues_in_an_empty_room_report_no_removed_jobs(
     open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    await alice.set_retention(max_age=None, max_bytes=2**16)
+    for name in ("neighbour", "q"):
+        async with working(room.queue(name), handler, since="start"):
+            pass
+    await alice.send("first")
+    await wait_for_jobs(room.queue("q"), ["waiting"])
     async with working(room.queue("q"), handler):
-        await room.queue("q").submit("done")
+        await handler.wait_for("first")
+    assert "removed jobs" not in caplog.text
+
+
+@pytest.mark.parametrize("queue_was", ["missing", "idle", "used"])
+async def test_jobs_that_retention_removed_are_reported(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture, queue_was: str
+) -> None:
+    alice, room, handler = await open_as("alice"), await open_as(handle), Recorder()
+    if queue_was != "missing":
+        async with working(room.queue("q"), handler):
+            if queue_was == "used":
+                await room.queue("q").submit("done")
     lost = await alice.send("lost")
     for _ in range(3):
         await alice.send(bytes(40_000))

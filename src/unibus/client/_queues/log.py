@@ -329,14 +329,19 @@ class QueueLog:
         """Warn if retention may have removed jobs that waited after the position `after`. Their number is unknown."""
         room = self.session.log.state
         age = time.time() - room.created
-        may_have_expired = any(limit.bytes or (limit.seconds and age > limit.seconds) for limit in room.retentions)
-        if after == self._reported_expiry or not may_have_expired:
+        is_past_age_limit = any(limit.seconds and age > limit.seconds for limit in room.retentions)
+        has_size_limit = any(limit.bytes for limit in room.retentions)
+        if after == self._reported_expiry or not (is_past_age_limit or has_size_limit):
             return
         async with aclosing(self.read_after(START)) as messages:
             oldest = await anext(messages, None)
         if oldest is None or oldest.position <= after:
             return
         is_certain = after < state.last_job < oldest.position
+        # A size limit keeps the newest frame, so only an age limit or a deletion can have emptied a room.
+        may_have_been_emptied = is_past_age_limit or room.deletions.count > 0
+        if after == START and not is_certain and not may_have_been_emptied and await self._began_in_empty_room():
+            return
         if is_certain or not START < after <= state.start:  # the queue's start may lie between messages
             self._reported_expiry = after
             log.warning(
@@ -346,6 +351,21 @@ class QueueLog:
                 self.name,
                 f"{oldest.sent_at.astimezone():%Y-%m-%d %H:%M:%S} (position {oldest.position})",
             )
+
+    async def _began_in_empty_room(self) -> bool:
+        """Return whether the queue's first checkpoint is stored, with only other new and unused queues before it."""
+        new_queues = set()
+        async with aclosing(self.read_after(START)) as messages:
+            async for message in messages:
+                name = queue_of(message)
+                event = parse_event(message) if name else None
+                if isinstance(event, Snapshot) and event.through == event.start:
+                    if name == self.name and message.handle in self.workers:
+                        return True
+                    new_queues.add(name)
+                elif name not in new_queues or (isinstance(event, Update) and event.claim):
+                    return False
+        return False
 
     async def _find_first_job(self) -> Message | None:
         async with aclosing(self.read_jobs(START)) as jobs:

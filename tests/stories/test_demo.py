@@ -12,7 +12,7 @@ from tests.support.processes import all_exited
 from tests.support.ui import call, session_for, wait_phase
 
 
-async def test_demo_shows_a_question_and_an_alert(tmp_path: Path) -> None:
+async def test_demo_shows_a_question_an_alert_and_a_fleet(tmp_path: Path) -> None:
     [arguments] = re.findall(r"^demo:.*\n.*/unibus (.+)", (ROOT / "Makefile").read_text(), re.MULTILINE)
     newcomer = CliUser(tmp_path)
     newcomer.environment |= {"BROWSER": "true", "TMPDIR": str(tmp_path)}
@@ -24,13 +24,23 @@ async def test_demo_shows_a_question_and_an_alert(tmp_path: Path) -> None:
 
     link = json.loads(printed)["url"].partition("&")[0]
     async with session_for(link) as page:
-        await wait_phase(page, "ready")
+        state = await wait_phase(page, "ready")
 
         async def needs_attention(text: str) -> bool:
             return text in str(await call(page, "attention"))
 
         await eventually(lambda: needs_attention("Deploy api 2.15 to production?"))
         await eventually(lambda: needs_attention("Disk almost full"))
+
+        [fleet] = (room for room in state["rooms"] if room["name"] == "fleet")
+        assert fleet["level"] == "mentions"  # or every report would notify
+
+        async def fleet_shows(text: str) -> bool:
+            return text in str(await call(page, f"rooms/{fleet['id']}/older"))
+
+        await eventually(lambda: fleet_shows("db-1"))
+        await call(page, f"rooms/{fleet['id']}/messages", id="command", text="/status")
+        await eventually(lambda: fleet_shows("4 GB free"))
 
     demo.terminate()
     assert newcomer.finish(demo).status == 0

@@ -82,7 +82,7 @@ ping_url_option = click.option(
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
 @click.option("--background", is_flag=True, help="Keep running after this command and its terminal have ended.")
 @click.option("--stop", is_flag=True, help="Stop the running interface.")
-@click.option("--demo", is_flag=True, help="Use a temporary bus with sample rooms, sources and a bot.")
+@click.option("--demo", is_flag=True, help="Use a temporary bus with sample rooms, machines and a bot.")
 @click.option("--public-url", metavar="URL", help="Also serve paired phones, through a proxy at this https:// address.")
 @click.option(
     "--public-port",
@@ -346,6 +346,7 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
     from unibus._util.tasks import BackgroundTasks
     from unibus.apps._web import wait_for_stop
     from unibus.apps.ui.demo import SOURCES_ROOM, add_sample_sources, ask_sample_question, sample_bus
+    from unibus.apps.ui.demo_fleet import start_sample_fleet
     from unibus.apps.ui.server import serve_ui
     from unibus.apps.ui.session.account import Account
     from unibus.cli.demo import run_daemon
@@ -358,6 +359,7 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
         tasks = BackgroundTasks(lambda name, error: print_note(f"{name} failed: {error}"))
         stack.push_async_callback(tasks.close)
         tasks.spawn(ask_sample_question(profile), "the sample question")
+        await start_sample_fleet(profile, tasks)
         gateway, secret = await add_sample_sources(profile)
         await _start_demo_gateway(gateway, stack)
         link = await stack.enter_async_context(serve_ui(Account(profile), port or 0))
@@ -404,6 +406,7 @@ def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, fo
     if curl:
         result["curl"] = curl
         lines += ["send an alert from another terminal, and watch the Status page:", f"  {curl}"]
+        lines += ["open the room fleet to watch machines report, and send /status there to command a bot"]
     cli.print_result(result, *lines)
     if redirect_directory is not None:
         # In a thread, because some browsers block until they exit.

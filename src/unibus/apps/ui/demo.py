@@ -56,9 +56,14 @@ async def sample_bus(url: str, token: str, directory: Path) -> AsyncIterator[Pro
         yield Profile("demo", url, directory / "alice.nk", bus_id)
 
 
+def sample_profile(admin: Profile, handle: str) -> Profile:
+    """Return the profile of another sample user, whose key is beside the admin's key."""
+    return replace(admin, name=handle, identity=admin.identity.with_name(f"{handle}.nk"))
+
+
 async def add_sample_sources(admin: Profile) -> tuple[LocalGateway, str]:
     """Create a gateway with jobs that have run for days. Return it, and a token for `SOURCES_ROOM`."""
-    profile = replace(admin, name=GATEWAY_NAME, identity=admin.identity.with_name("gateway.nk"))
+    profile = sample_profile(admin, GATEWAY_NAME)
     async with connect(profile=admin) as client:
         await client.admin.add_user(GATEWAY_NAME, new_identity(profile.identity).card())
         await open_own_room(client, GATEWAY_NAME, profile)
@@ -91,8 +96,7 @@ def _add_job(gateway: LocalGateway, token: Token, schedule: Schedule, duration: 
 
 async def ask_sample_question(admin: Profile) -> None:
     """Have the bot ask the admin for an approval, and report the outcome in the room."""
-    profile = replace(admin, name=BOT, identity=admin.identity.with_name(f"{BOT}.nk"))
-    async with connect(profile=profile, bot=True) as client:
+    async with connect(profile=sample_profile(admin, BOT), bot=True) as client:
         room = await client.room("deploys")
         decision = await room.ask("Deploy api 2.15 to production?", ["alice"], timeout=24 * _HOUR)
         await room.send("Deploying api 2.15." if decision else "The deployment of api 2.15 is cancelled.")

@@ -243,13 +243,15 @@ class DeliveryReader:
         self.token = token
         self.response: dict[str, object] = {}
         self.flow_responses = 0
+        self.busy_notices = 0
         self._client = client
         self._frames: asyncio.Queue[Msg] = asyncio.Queue()
 
     async def on_message(self, message: Msg) -> None:
         headers = message.headers or {}
         if not (headers or message.reply):
-            return  # a busy notice
+            self.busy_notices += 1
+            return
         if headers.get("Status") is None:
             self._frames.put_nowait(message)
         elif response := message.reply or headers.get("Nats-Consumer-Stalled"):

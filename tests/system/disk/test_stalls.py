@@ -1,23 +1,19 @@
 """A nats-server that reads a large store slowly is not restarted, and idle readers do not make it read."""
 
 import asyncio
-import os
 import secrets
 import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
-from dataclasses import dataclass
+from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 
 import nats.errors
 import pytest
 
-from tests.support.broker.blocks import BLOCK_BYTES, count_bytes_read
 from tests.support.broker.harness import (
     OTHER_ROOM,
     ROOM,
-    BrokerHarness,
     LogRecorder,
     TablePolicy,
     build_broker,
@@ -25,13 +21,22 @@ from tests.support.broker.harness import (
 )
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
+from tests.support.internals import context_of
 from tests.support.polling import eventually
-from tests.support.processes import trace_nats_server
+from tests.system.disk.large_store import (
+    BLOCKS,
+    FRAME_BYTES,
+    FRAMES_PER_BLOCK,
+    MIDDLE_FRAME,
+    LargeStore,
+    slow_reads,
+    start_counting_blocks,
+    trace_blocks,
+)
 from unibus import Position, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.client._reading import inbox
 from unibus.client._reading.delivery import IDLE_TIMEOUT
-from unibus.crypto.encoding import dump_json
 from unibus.errors import UnavailableError
 from unibus.model import subjects
 from unibus.server.broker import system_connections
@@ -40,15 +45,10 @@ from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import inspection
 from unibus.server.broker.scrub.scrubber import Scrubber
-from unibus.server.broker.session import monitor, services, stall
+from unibus.server.broker.session import monitor, stall
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import frame_sizes, rooms_stream, snapshot
 
-FRAME_BYTES = 900_000
-FRAMES_PER_BLOCK = BLOCK_BYTES // FRAME_BYTES
-BLOCKS = 8
-"""The blocks of another room on each side of the quiet room's message."""
-MIDDLE_FRAME = BLOCKS * FRAMES_PER_BLOCK + 2
 MIDDLE_MESSAGE = Position(MIDDLE_FRAME, 0)
 
 
@@ -69,60 +69,9 @@ def short_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager, "CREATE_TIMEOUT", 1.0)
 
 
-def trace_blocks(data_dir: Path, *options: str) -> AbstractAsyncContextManager[None]:
-    blocks = [f"--trace-path={path}" for path in data_dir.rglob("*.blk")]
-    return trace_nats_server(data_dir, data_dir.with_name("trace"), *options, *blocks)
-
-
-def slow_reads(data_dir: Path, seconds: float) -> AbstractAsyncContextManager[None]:
-    """Delay each read of a block."""
-    return trace_blocks(data_dir, "--trace=read", f"--inject=read:delay_enter={round(seconds * 1000)}ms")
-
-
-def start_counting_blocks(data_dir: Path) -> Callable[[], int]:
-    before = count_bytes_read(data_dir)
-    return lambda: round((count_bytes_read(data_dir) - before) / BLOCK_BYTES)
-
-
-@dataclass
-class LargeStore(BrokerHarness):
-    """A broker whose `ROOM` has three frames, with `BLOCKS` blocks of another room between each two."""
-
-    data_dir: Path = Path()
-
-    @property
-    def session(self) -> services.NatsSession:
-        return self.broker.supervisor.running()
-
-    @asynccontextmanager
-    async def sending(self) -> AsyncIterator[None]:
-        """Keep a write waiting, which makes every other request wait for a long read too."""
-
-        async def send() -> None:
-            while True:
-                await self.session.conns.core.publish(subjects.room_messages(OTHER_ROOM, "sender"), os.urandom(8))
-                await asyncio.sleep(0.1)
-
-        task = asyncio.create_task(send())
-        try:
-            yield
-        finally:
-            await cancel_tasks(task)
-
-    async def lock_store(self) -> None:
-        """Start a purge, which holds the store's lock while it reads. Do not wait for the response."""
-        request = dump_json({"filter": subjects.room_messages(ROOM), "seq": 2})
-        core = self.session.conns.core
-        await core.publish(f"$JS.API.STREAM.PURGE.{subjects.STREAM}", request, reply=core.new_inbox())
-
-
 async def fill_store(data_dir: Path) -> None:
-    async with run_broker(data_dir) as store, store.connect(store.member(ROOM, OTHER_ROOM)) as connection:
-        await connection.publish()
-        for _ in range(2):
-            for _ in range(BLOCKS * FRAMES_PER_BLOCK):
-                await connection.publish(OTHER_ROOM, os.urandom(FRAME_BYTES))
-            await connection.publish()
+    async with run_broker(data_dir) as store:
+        await store.fill()
 
 
 @asynccontextmanager
@@ -358,6 +307,23 @@ async def test_follower_waits_for_its_first_request(bus: RunningBus, monkeypatch
     async with bus.connect_as("ada") as ada, slow_reads(bus.data_dir, 1):
         room = await ada.room("quiet")
         assert [message.text async for message in room.messages(MIDDLE_MESSAGE, limit=1)] == ["new"]
+    assert creations.pending_msgs == 1
+
+
+@pytest.mark.slow
+async def test_client_does_not_leave_a_busy_node(bus: RunningBus) -> None:
+    """In a cluster, the client's sends time out during the stall that its own reader waits for."""
+    await send(bus, "new")
+    creations = await bus.node.broker.supervisor.running().conns.core.subscribe("$JS.API.CONSUMER.CREATE.>")
+    urls = f"{bus.url},{bus.url.replace('127.0.0.1', 'localhost')}"
+    async with connect(urls, identity("ada")) as ada, slow_reads(bus.data_dir, 1.5):
+        room = await ada.room("quiet")
+        async with aclosing(room.messages(MIDDLE_MESSAGE)) as messages:
+            next_message = asyncio.ensure_future(anext(messages))
+            while not next_message.done():
+                context_of(ada).connections.probe_connection()  # as after a timeout
+                await asyncio.wait([next_message], timeout=1)
+    assert next_message.result().text == "new"
     assert creations.pending_msgs == 1
 
 

@@ -130,6 +130,16 @@ async def test_busy_notices_postpone_the_idle_timeout_until_they_stop() -> None:
         await inbox.get()
 
 
+async def test_idle_timeout_runs_from_the_last_busy_notice() -> None:
+    """A node that fails just after a notice must not get two idle periods."""
+    inbox = Inbox(1.0)
+    loop = asyncio.get_running_loop()
+    loop.call_soon(inbox.put, Msg(Client()))
+    loop.call_later(1.9, inbox.put, None)
+    with pytest.raises(TimeoutError):
+        await inbox.get()
+
+
 async def test_busy_notices_do_not_postpone_the_busy_timeout() -> None:
     inbox = Inbox(IDLE_TIMEOUT, busy_timeout=2 * IDLE_TIMEOUT)
     notices = asyncio.create_task(send_busy_notices(inbox))

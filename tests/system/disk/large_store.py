@@ -1,0 +1,81 @@
+"""A store of several blocks, whose reads a test can delay and count."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.support.broker.blocks import BLOCK_BYTES, count_bytes_read
+from tests.support.broker.harness import (
+    OTHER_ROOM,
+    ROOM,
+    BrokerHarness,
+)
+from tests.support.processes import trace_nats_server
+from unibus._util.tasks import cancel_tasks
+from unibus.crypto.encoding import dump_json
+from unibus.model import subjects
+from unibus.server.broker.session import services
+
+FRAME_BYTES = 900_000
+FRAMES_PER_BLOCK = BLOCK_BYTES // FRAME_BYTES
+BLOCKS = 8
+"""The blocks of another room on each side of the quiet room's message."""
+MIDDLE_FRAME = BLOCKS * FRAMES_PER_BLOCK + 2
+
+
+def trace_blocks(data_dir: Path, *options: str) -> AbstractAsyncContextManager[None]:
+    blocks = [f"--trace-path={path}" for path in data_dir.rglob(f"streams/{subjects.STREAM}/msgs/*.blk")]
+    return trace_nats_server(data_dir, data_dir.with_suffix(".trace"), *options, *blocks)
+
+
+def slow_reads(data_dir: Path, seconds: float) -> AbstractAsyncContextManager[None]:
+    """Delay each read of a block."""
+    return trace_blocks(data_dir, "--trace=read", f"--inject=read:delay_enter={round(seconds * 1000)}ms")
+
+
+def start_counting_blocks(data_dir: Path) -> Callable[[], int]:
+    before = count_bytes_read(data_dir)
+    return lambda: round((count_bytes_read(data_dir) - before) / BLOCK_BYTES)
+
+
+@dataclass
+class LargeStore(BrokerHarness):
+    """A broker whose `ROOM` has three frames, with `BLOCKS` blocks of another room between each two."""
+
+    data_dir: Path = Path()
+
+    @property
+    def session(self) -> services.NatsSession:
+        return self.broker.supervisor.running()
+
+    async def fill(self) -> None:
+        async with self.connect(self.member(ROOM, OTHER_ROOM)) as connection:
+            await connection.publish()
+            for _ in range(2):
+                for _ in range(BLOCKS * FRAMES_PER_BLOCK):
+                    await connection.publish(OTHER_ROOM, os.urandom(FRAME_BYTES))
+                await connection.publish()
+
+    @asynccontextmanager
+    async def sending(self) -> AsyncIterator[None]:
+        """Keep a write waiting, which makes every other request wait for a long read too."""
+
+        async def send() -> None:
+            while True:
+                await self.session.conns.core.publish(subjects.room_messages(OTHER_ROOM, "sender"), os.urandom(8))
+                await asyncio.sleep(0.1)
+
+        task = asyncio.create_task(send())
+        try:
+            yield
+        finally:
+            await cancel_tasks(task)
+
+    async def lock_store(self) -> None:
+        """Start a purge, which holds the store's lock while it reads. Do not wait for the response."""
+        request = dump_json({"filter": subjects.room_messages(ROOM), "seq": 2})
+        core = self.session.conns.core
+        await core.publish(f"$JS.API.STREAM.PURGE.{subjects.STREAM}", request, reply=core.new_inbox())

@@ -1,0 +1,165 @@
+"""A cluster waits for a node that reads a large store slowly, but not for a node that has failed."""
+
+import asyncio
+import secrets
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.broker.cluster import NAMES, three_brokers
+from tests.support.broker.harness import OTHER_ROOM, ROOM, can_connect
+from tests.support.polling import eventually
+from tests.support.processes import frozen_nats_server
+from tests.system.disk.large_store import (
+    BLOCKS,
+    MIDDLE_FRAME,
+    LargeStore,
+    slow_reads,
+    start_counting_blocks,
+    trace_blocks,
+)
+from unibus._errors import BrokerUnavailableError
+from unibus._util.tasks import cancel_tasks
+from unibus.model.subjects import STREAM
+from unibus.server.broker.cluster import monitor
+from unibus.server.broker.consumers.listing import list_consumer_names
+from unibus.server.broker.process import write_errors
+from unibus.server.broker.scrub import scrubber
+from unibus.server.broker.scrub.inspection import Inspection
+from unibus.server.broker.session import idle_readers
+from unibus.server.broker.stream import rooms_stream
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@asynccontextmanager
+async def run_nodes(home: Path) -> AsyncIterator[list[LargeStore]]:
+    async with three_brokers(home) as cluster:
+        nodes = cluster.nodes.items()
+        yield [LargeStore(node.broker, node.policy, node.log, data_dir=home / name) for name, node in nodes]
+
+
+def is_stable(node: LargeStore) -> bool:
+    cluster = node.session.monitor.cluster
+    return cluster is not None and cluster.is_stable and not node.broker.status().reasons
+
+
+@pytest.fixture
+async def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[LargeStore]]:
+    """Three nodes that have not read their blocks since they started. The stream's leader comes first."""
+    monkeypatch.setattr(rooms_stream, "DUPLICATE_WINDOW", 1)
+    monkeypatch.setattr(scrubber, "inspect", lambda *_: asyncio.sleep(0, Inspection(lost=0, unreachable=())))
+    monkeypatch.setattr(monitor, "STABLE_AFTER", 3.0)
+    async with run_nodes(tmp_path) as nodes:
+        await nodes[0].fill()
+        await asyncio.sleep(rooms_stream.DUPLICATE_WINDOW)
+    shutil.rmtree(tmp_path / "pki")
+    async with run_nodes(tmp_path) as nodes:
+        await eventually(lambda: all(map(is_stable, nodes)))
+        info = await nodes[0].session.conns.js.request(f"STREAM.INFO.{STREAM}")
+        yield sorted(nodes, key=lambda node: node.data_dir.name != info["cluster"]["leader"])
+    for name in NAMES:
+        shutil.rmtree(tmp_path / name)
+
+
+@asynccontextmanager
+async def slow_disks(nodes: list[LargeStore], block_seconds: float) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        for node in nodes:
+            await stack.enter_async_context(slow_reads(node.data_dir, block_seconds))
+        yield
+
+
+def count_restarts(nodes: list[LargeStore]) -> int:
+    return sum(node.broker.status().restarts for node in nodes)
+
+
+@pytest.mark.slow
+async def test_slow_creation_succeeds_at_the_first_request(nodes: list[LargeStore]) -> None:
+    node = nodes[1]
+    async with node.connect(node.member(ROOM)) as connection, slow_disks(nodes, 1), node.sending():
+        delivery = await connection.read(after=MIDDLE_FRAME - 1)
+        assert delivery.response == {"after": MIDDLE_FRAME - 1}
+        assert delivery.busy_notices
+        assert (await delivery.next()).metadata.sequence.stream == MIDDLE_FRAME
+    assert count_restarts(nodes) == 0
+
+
+@pytest.mark.slow
+async def test_stall_is_reported_and_a_removal_kills_no_node(nodes: list[LargeStore]) -> None:
+    member = nodes[0].member(ROOM)
+    async with AsyncExitStack() as stack:
+        connections = [await stack.enter_async_context(node.connect(member)) for node in nodes]
+        async with slow_disks(nodes, 2), nodes[0].sending():
+            await nodes[0].lock_store()
+            await eventually(lambda: all(monitor.LEADER_STALLED in str(node.broker.status().reason) for node in nodes))
+            await asyncio.sleep(write_errors.POLL_INTERVAL)
+            del nodes[0].policy.rooms[member.user]
+            await asyncio.gather(*(node.broker.disconnect(member.user) for node in nodes))
+            for connection in connections:
+                await connection.closed.wait()
+    await eventually(lambda: all(node.broker.status().ready for node in nodes))
+    assert count_restarts(nodes) == 0
+
+
+async def test_removal_deletes_a_consumer_before_its_slow_creation_ends(nodes: list[LargeStore]) -> None:
+    """The removed member knows the delivery's token, and could subscribe to it through another node."""
+    node = nodes[1]
+    member = node.member(ROOM, OTHER_ROOM)
+    core = node.session.conns.core
+    creations = await core.subscribe("$JS.API.CONSUMER.CREATE.>")
+    deletions = await core.subscribe("$JS.API.CONSUMER.DELETE.>")
+    counters = [start_counting_blocks(other.data_dir) for other in nodes]
+    async with node.connect(member) as connection, slow_disks(nodes, 2):
+        request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": MIDDLE_FRAME}
+        opening = asyncio.create_task(connection.request_delivery(request))
+        await eventually(lambda: creations.pending_msgs)
+        node.policy.rooms[member.user] = {OTHER_ROOM}
+        await node.broker.revoke_room(member.user, ROOM)
+        await connection.closed.wait()
+        await cancel_tasks(opening)
+        await eventually(lambda: deletions.pending_msgs)
+        assert max(count_blocks() for count_blocks in counters) < BLOCKS - 1
+    await eventually(lambda: can_connect(node, member))
+    assert await list_consumer_names(node.session.conns) == set()
+    assert count_restarts(nodes) == 0
+
+
+@pytest.mark.slow
+async def test_nothing_waits_for_a_read_while_a_node_is_frozen(nodes: list[LargeStore]) -> None:
+    leader, follower, _ = nodes
+    count_blocks = start_counting_blocks(leader.data_dir)
+    async with leader.connect(leader.member(ROOM)) as connection, slow_reads(leader.data_dir, 2):
+        delivery = await connection.read()
+        await leader.lock_store()
+        await eventually(lambda: count_blocks() >= 1 and delivery.busy_notices)
+        with frozen_nats_server(follower.data_dir):
+            with pytest.raises(BrokerUnavailableError, match="not responding"):
+                await leader.session.conns.scan_js().stream_info(STREAM)
+            assert count_blocks() < BLOCKS
+
+
+@pytest.mark.slow
+async def test_idle_reader_skips_ahead_beside_a_stalled_follower(nodes: list[LargeStore]) -> None:
+    leader, follower, _ = nodes
+    session = leader.session
+    readers = idle_readers.IdleReaders(session.conns, session.context.options, session.scrubber.check_readable)
+    async with slow_reads(follower.data_dir, 1000):
+        await leader.lock_store()
+        await asyncio.sleep(1)
+        state = await leader.broker.messages.state()
+        assert await readers.skip_ahead("e" * len(ROOM), state.first, state) == state.last
+        assert await readers.skip_ahead(ROOM, state.first, state) == state.first
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("index", [0, 1], ids=["leader", "follower"])
+async def test_write_error_restarts_the_node(nodes: list[LargeStore], index: int) -> None:
+    node = nodes[index]
+    async with trace_blocks(node.data_dir, "--trace=pwrite64", "--inject=pwrite64:error=EIO"), nodes[2].sending():
+        entry = await node.log.wait_for("nats-server is down")
+    assert "recover from a failed write" in str(entry["reason"])
+    await node.log.wait_for("nats-server restarted")

@@ -1,4 +1,4 @@
-# One node, without the gateway and the web interface. See docs/how-to/services.md.
+# One node, without the gateway and the web interface. See docs/how-to/separate-components.md.
 services:
   unibus:
     build: .

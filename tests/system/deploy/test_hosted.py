@@ -1,4 +1,4 @@
-"""Hosts users as docs/how-to/services.md says, on a stock host. A phone joins once and is never asked again."""
+"""Hosts users on a stock host, as docs/how-to/separate-components.md says. A phone has to join only once."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ from tests.system.ui.test_phone import PHONE, tap
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
-TEXT = (ROOT / "docs/how-to/services.md").read_text()
+TEXT = (ROOT / "docs/how-to/separate-components.md").read_text()
 RESET = "unibus --profile host ui hosted reset gran"
 ACCEPT = "unibus rollback accept"
 TIMEOUT = 180  # seconds; a restored node refuses requests for a minute

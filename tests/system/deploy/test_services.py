@@ -1,4 +1,4 @@
-"""Installs, upgrades and restores all services from the package, as docs/how-to/services.md says."""
+"""Installs, upgrades and restores all services from the package, as docs/how-to/separate-components.md says."""
 
 import json
 import re
@@ -20,7 +20,7 @@ from tests.system.deploy.server import ADDRESS, ALLOW_SUDO, DOMAIN, NEW_ADDRESS,
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
-GUIDE = parse_commands((ROOT / "docs/how-to/services.md").read_text())
+GUIDE = parse_commands((ROOT / "docs/how-to/separate-components.md").read_text())
 BACKUPS = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())
 RELEASES = "~/.local/share/unibus"
 SETUP = [command.partition(" --domain")[0] for command in GUIDE["Set up a server"]]

@@ -240,8 +240,9 @@ async def upgrade_nodes(cluster: Cluster, traffic: Traffic) -> None:
     await traffic.wait_progress()
 
 
-@against(PREVIOUS)
+@against("0.4.0", PREVIOUS)
 async def test_node_goes_back_after_writing_batches(old: Path, tmp_path: Path) -> None:
+    """A failed upgrade can return to 0.4.0, the last release without batches."""
     senders = ParallelSenders()
     async with run_bus(tmp_path / "data", users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
         await senders.create_rooms(ada)

@@ -65,9 +65,10 @@ async def test_node(old: Path, tmp_path: Path) -> None:
         await bus.bootstrap("bob")
         async with bus.connect_as("ada") as ada, run_load(ada, old, tmp_path, bus.url) as wait_progress:
             await bus.stop()
+            batches = count_batches(bus.data_dir)
             await bus.start()
             await wait_progress()
-            await eventually(lambda: count_batches(bus.data_dir))
+            await eventually(lambda: count_batches(bus.data_dir) > batches)
 
             await bus.stop()
             await bus.launch(launcher=launcher_of(old))

@@ -115,7 +115,7 @@ class NatsSession:
             await self.members.wait_disconnected(DRAIN_TIMEOUT)
 
     async def _finish_purge(self) -> None:
-        """Leave no purge unfinished, because the next daemon may be a release that would not hide its frames."""
+        """Leave no purge unfinished, for `migrate-to-kv` and for a failed upgrade that returns to 0.4 or earlier."""
         purger = self.retention.sender_purger
         if purger is None or purger.unfinished is None:
             return
@@ -124,7 +124,7 @@ class NatsSession:
             async with asyncio.timeout(_FINAL_PURGE_TIMEOUT):
                 await purger.finish()
         except (BrokerUnavailableError, TimeoutError):
-            advice = "run this release again before going back to an older one"
+            advice = "start this release again to finish the purge"
             self.context.log.warning("stopped during a retention purge", advice=advice)
 
     async def renew_certificate(self) -> None:

@@ -28,7 +28,7 @@ def build_config(max_payload: int, replicas: int = 1, *, allow_batches: bool = F
 
     Members read only through the daemon's consumers, so direct reads are off. So is every feature that lets a header
     affect other messages (roll-up, TTL, schedules, counters). Deduplication lets a client retry after a lost
-    acknowledgement. Only a standalone node may `allow_batches`, because a node of 0.4 turns that setting off again.
+    acknowledgement. Only a standalone node may `allow_batches`, because a replicated stream already shares its syncs.
     """
     return {
         "name": STREAM,

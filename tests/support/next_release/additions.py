@@ -18,6 +18,7 @@ import unibus
 from tests.support.next_release.grease import PREFIX, grease, grease_bytes, parse_object
 from unibus._errors import PROBLEM_PREFIX
 from unibus._util.files import write_new
+from unibus.cli.rooms import spool_file
 from unibus.client._queues.events import encode_event
 from unibus.client.messages import encode_message
 from unibus.crypto.frames import MessageWithHeaders
@@ -62,6 +63,7 @@ def install_client() -> None:
     """Become the next client."""
     _install_common()
     _extend_output(BlobManifest, "model_dump_json")
+    _extend_spools()
 
     def encode_next_message(data: Any, *marks: Any, **options: Any) -> bytes:
         if isinstance(data, MessageWithHeaders):
@@ -151,6 +153,16 @@ def _extend_output(model: type, method: str) -> None:
     def encode(original: Any, *arguments: Any, **options: Any) -> str | bytes:
         output = original(*arguments, **options)
         return grease_bytes(output.encode()).decode() if isinstance(output, str) else grease_bytes(output)
+
+
+def _extend_spools() -> None:
+    """Give each new spool another table, another column in each of today's tables, and another binding."""
+    vars(spool_file)["_SCHEMA"] += (
+        "CREATE TABLE next_settings AS SELECT 'cold' AS tier",
+        "ALTER TABLE messages ADD COLUMN next_note TEXT",
+        "ALTER TABLE bindings ADD COLUMN next_note TEXT",
+        "INSERT INTO bindings VALUES ('next_region', 'north', 'kept')",
+    )
 
 
 def _extend_http_responses() -> None:

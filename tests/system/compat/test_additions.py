@@ -3,8 +3,10 @@
 import asyncio
 import io
 import json
+import sqlite3
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
+from contextlib import closing
 from pathlib import Path
 
 import aiohttp
@@ -229,6 +231,22 @@ async def test_both_versions_share_local_files(node: Node, tmp_path: Path) -> No
         assert_asks_for_upgrade((await run(today, *command, status=1)).err)
         assert path.read_text() == newer
         path.write_bytes(content)
+
+
+async def test_both_versions_share_a_spool(node: Node, tmp_path: Path) -> None:
+    today, following = await join(node, tmp_path / "home", "frank")
+    await run(today, "room", "create", "reports")
+    send = "send", "reports", "--spool=reports.spool"
+    await run(following, "--url=http://127.0.0.1:1", *send, "first")
+    await run(today, *send, "second")
+    await run(following, *send, "third")
+
+    lines = (await run(today, "--json", "tail", "reports", "--since=start", "--no-follow")).json
+    assert [line["text"] for line in lines] == ["first", "second", "third"]
+    with closing(sqlite3.connect(today.home / "reports.spool")) as spool:
+        assert spool.execute("SELECT tier FROM next_settings").fetchall() == [("cold",)]
+        assert spool.execute("SELECT next_note FROM messages").fetchall() == []
+        assert ("next_region", "north", "kept") in spool.execute("SELECT * FROM bindings").fetchall()
 
 
 async def test_next_client_with_todays_daemon(tmp_path: Path, next_process: Executor, decrypted: list[bytes]) -> None:

@@ -77,7 +77,7 @@ class Spool:
     def bind(self, name: str, value: str) -> None:
         """Record what the spool belongs to, such as its room. Refuse a value that differs from the recorded one."""
         with self._transaction("IMMEDIATE"):
-            self._db.execute("INSERT OR IGNORE INTO bindings VALUES (?, ?)", (name, value))
+            self._db.execute("INSERT OR IGNORE INTO bindings (name, value) VALUES (?, ?)", (name, value))
             [bound] = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
         if bound != value:
             statement = shell_quote("DELETE FROM bindings")

@@ -97,7 +97,7 @@ def main() -> None:
         for store in STORES:
             base = Path(scratch, store).resolve()
             with scenario.run_node(base, f"--store={store}") as home:
-                scenario.create(home, open_items=True)
+                scenario.create(home, open_items=True, spool=True)
                 if store == "sqlite":  # these files are the same for both
                     services.create(home)
             _pack(base, output / f"{store}.tar.xz")

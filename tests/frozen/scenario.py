@@ -80,8 +80,8 @@ def run_node(base: Path, *flags: str, daemon: Path = CURRENT, clients: Sequence[
         yield Home(base / "home", url, clients)
 
 
-def create(home: Home, *, open_items: bool = False) -> None:
-    """Create the bus on a new node, and back it up. `open_items` needs clients of 0.2.0 or later."""
+def create(home: Home, *, open_items: bool = False, spool: bool = False) -> None:
+    """Create the bus on a new node, and back it up. Clients have `open_items` from 0.2.0, and a `spool` from 0.6.0."""
     home.run("init ada --token-file ../data/bootstrap-token")
     home.run("recovery new --file recovery-code")
     for handle in ("bob", "carol", "dave", "echo"):
@@ -124,6 +124,8 @@ def create(home: Home, *, open_items: bool = False) -> None:
     _use_bot_and_gateway(home, "before")
     if open_items:
         _create_open_items(home)
+    if spool:
+        _create_spool(home)
     with run_ui(home) as (origin, token):
         wait_for_state(origin, token)
         fetch(f"{origin}/api/preferences/set_theme", token, b'{"theme": "dark"}')
@@ -153,8 +155,11 @@ def check_and_extend(home: Home) -> None:
     with home.running("ada", "work", "jobs", "--queue=upper", "--", "tr", "a-z", "A-Z"):
         texts = [line["text"] for line in home.run("tail jobs --since start --limit 5")]
     assert sorted(texts) == ["FINISHED", "WAITING", "broken", "finished", "waiting"]
-    if any(room["name"] == "incidents" for room in home.run("room list")):
+    rooms = {room["name"] for room in home.run("room list")}
+    if "incidents" in rooms:
         _check_open_items(home)
+    if "reports" in rooms:
+        _check_spool(home)
     home.run("verify")
 
 
@@ -178,6 +183,22 @@ def _check_open_items(home: Home) -> None:
     assert list_items() == {"Disk full": "bob", "Fan stopped": None}
     home.run("send incidents --resolved disk cleaned")
     assert list_items() == {"Fan stopped": None}
+
+
+def _create_spool(home: Home) -> None:
+    """Leave two messages in a spool that has already learned the ids of its bus and room."""
+    home.run("room create reports")
+    home.run("send reports --spool reports.spool sent")
+    offline = ("--url=http://127.0.0.1:1", "send", "reports", "--spool=reports.spool")
+    (result,) = home.user().run_json(*offline, stdin=b"saved first\nsaved second\n")
+    assert result["waiting"] == 2
+
+
+def _check_spool(home: Home) -> None:
+    assert home.fail("send ops --spool reports.spool misdirected", "ada") == "invalid-input"
+    home.run("send reports --spool reports.spool later")
+    texts = [line["text"] for line in home.run("tail reports --since start --no-follow")]
+    assert texts == ["sent", "saved first", "saved second", "later"]
 
 
 def check_programs(home: Home) -> None:

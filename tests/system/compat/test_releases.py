@@ -32,7 +32,7 @@ before_0_2 = against(OLDEST)  # it knows nothing of questions and hosted users
 def test_client_with_the_other_daemon(old: Path, daemon_is_old: bool, tmp_path: Path) -> None:
     daemon, client = (old, CURRENT) if daemon_is_old else (CURRENT, old)
     with scenario.run_node(tmp_path, daemon=daemon, clients=[client]) as home:
-        scenario.create(home, open_items=daemon_is_old)
+        scenario.create(home, open_items=daemon_is_old, spool=daemon_is_old)
         scenario.check_and_extend(home)
         scenario.check_programs(home)
 

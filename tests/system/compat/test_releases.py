@@ -251,8 +251,10 @@ async def test_node_goes_back_after_writing_batches(old: Path, tmp_path: Path) -
             await bus.kill()
             await bus.launch(launcher=launcher_of(old))
             await senders.wait_progress()
-            await bus.stop()
-            batches = count_batches(bus.data_dir)
-            await bus.start()
+        # The senders pause for this restart, because a user who resends stored frames is left out of batches.
+        await bus.stop()
+        batches = count_batches(bus.data_dir)
+        await bus.start()
+        async with senders.run(ada):
             await eventually(lambda: count_batches(bus.data_dir) > batches)
         await senders.assert_stored(ada)

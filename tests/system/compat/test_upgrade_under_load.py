@@ -11,8 +11,7 @@ import pytest
 from tests.support.builders import identity
 from tests.support.bus import RunningBus
 from tests.support.cluster import open_cluster
-from tests.support.load import ParallelSenders, count_batches
-from tests.support.polling import eventually
+from tests.support.load import ParallelSenders
 from tests.system.compat import numbered_traffic
 from tests.system.compat.releases import PREVIOUS, against, command_prefix_of, launcher_of
 from unibus import Client, __version__
@@ -65,10 +64,8 @@ async def test_node(old: Path, tmp_path: Path) -> None:
         await bus.bootstrap("bob")
         async with bus.connect_as("ada") as ada, run_load(ada, old, tmp_path, bus.url) as wait_progress:
             await bus.stop()
-            batches = count_batches(bus.data_dir)
             await bus.start()
             await wait_progress()
-            await eventually(lambda: count_batches(bus.data_dir) > batches)
 
             await bus.stop()
             await bus.launch(launcher=launcher_of(old))

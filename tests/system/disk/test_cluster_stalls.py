@@ -1,7 +1,7 @@
 """A cluster waits for a node that reads a large store slowly, but not for a node that has failed."""
 
 import asyncio
-import secrets
+import os
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -15,6 +15,7 @@ from tests.support.polling import eventually
 from tests.support.processes import frozen_nats_server
 from tests.system.disk.large_store import (
     BLOCKS,
+    FRAME_BYTES,
     MIDDLE_FRAME,
     LargeStore,
     slow_reads,
@@ -25,11 +26,13 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import monitor
-from unibus.server.broker.consumers.listing import list_consumer_names
+from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
+from unibus.server.broker.consumers.registry import IDLE_HEARTBEAT_INTERVAL
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import scrubber
 from unibus.server.broker.scrub.inspection import Inspection
 from unibus.server.broker.session import idle_readers
+from unibus.server.broker.session.cluster_reads import READING_SUBJECT
 from unibus.server.broker.stream import rooms_stream
 
 pytestmark = pytest.mark.timeout(300)
@@ -105,37 +108,68 @@ async def test_stall_is_reported_and_a_removal_kills_no_node(nodes: list[LargeSt
     assert count_restarts(nodes) == 0
 
 
-async def test_removal_deletes_a_consumer_before_its_slow_creation_ends(nodes: list[LargeStore]) -> None:
+async def test_removed_reader_is_locked_out_of_every_node_during_a_slow_creation(nodes: list[LargeStore]) -> None:
     """The removed member knows the delivery's token, and could subscribe to it through another node."""
-    node = nodes[1]
+    _, node, other_node = nodes
     member = node.member(ROOM, OTHER_ROOM)
     core = node.session.conns.core
     creations = await core.subscribe("$JS.API.CONSUMER.CREATE.>")
     deletions = await core.subscribe("$JS.API.CONSUMER.DELETE.>")
-    counters = [start_counting_blocks(other.data_dir) for other in nodes]
-    async with node.connect(member) as connection, slow_disks(nodes, 2):
-        request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": MIDDLE_FRAME}
-        opening = asyncio.create_task(connection.request_delivery(request))
+    counters = [start_counting_blocks(each.data_dir) for each in nodes]
+    async with node.connect(member) as connection, other_node.connect(member) as listener, slow_disks(nodes, 2):
+        opening = asyncio.create_task(connection.read(after=MIDDLE_FRAME))
         await eventually(lambda: creations.pending_msgs)
         node.policy.rooms[member.user] = {OTHER_ROOM}
         await node.broker.revoke_room(member.user, ROOM)
         await connection.closed.wait()
         await cancel_tasks(opening)
-        await eventually(lambda: deletions.pending_msgs)
+        await eventually(lambda: deletions.pending_msgs and listener.closed.is_set())
         assert max(count_blocks() for count_blocks in counters) < BLOCKS - 1
-    await eventually(lambda: can_connect(node, member))
+
+        await eventually(lambda: max(count_blocks() for count_blocks in counters) >= BLOCKS - 1)
+        assert node.session.consumers.has_pending_revocation(member.user)
+        assert not await can_connect(other_node, member)
+    await eventually(lambda: not any(each.session.members.is_locked_out(member.user) for each in nodes))
+    assert await can_connect(other_node, member)
     assert await list_consumer_names(node.session.conns) == set()
     assert count_restarts(nodes) == 0
+
+
+@pytest.mark.slow
+async def test_heavy_traffic_is_not_taken_for_reading(nodes: list[LargeStore]) -> None:
+    core = nodes[0].session.conns.core
+    await asyncio.sleep(2 * IDLE_HEARTBEAT_INTERVAL)  # the start may have read a block
+    announcements = await core.subscribe(READING_SUBJECT)
+    await nodes[1].session.conns.core.subscribe("traffic", cb=lambda _: asyncio.sleep(0))
+    for _ in range(80):
+        await core.publish("traffic", os.urandom(FRAME_BYTES))
+        await asyncio.sleep(0.1)
+    assert announcements.pending_msgs == 0
+
+
+@pytest.mark.slow
+async def test_open_reader_waits_only_for_the_node_of_its_consumer(nodes: list[LargeStore]) -> None:
+    node = nodes[0]
+    conns = node.session.conns
+    async with node.connect(node.member(ROOM)) as connection:
+        delivery = await connection.read()
+        host = consumer_host(await conns.js.request(f"CONSUMER.INFO.{STREAM}.{delivery.token}"))
+        await asyncio.sleep(2 * IDLE_HEARTBEAT_INTERVAL)  # the creation may have read a block
+        for name in NAMES:
+            delivery.busy_notices = 0
+            await node.session.consumers.send_busy_notices(name)
+            await conns.js.stream_info(STREAM)
+            await connection.client.flush()
+            assert delivery.busy_notices == (1 if name == host else 0)
 
 
 @pytest.mark.slow
 async def test_nothing_waits_for_a_read_while_a_node_is_frozen(nodes: list[LargeStore]) -> None:
     leader, follower, _ = nodes
     count_blocks = start_counting_blocks(leader.data_dir)
-    async with leader.connect(leader.member(ROOM)) as connection, slow_reads(leader.data_dir, 2):
-        delivery = await connection.read()
+    async with slow_reads(leader.data_dir, 2):
         await leader.lock_store()
-        await eventually(lambda: count_blocks() >= 1 and delivery.busy_notices)
+        await eventually(lambda: count_blocks() >= 1 and leader.session.conns.scan_deadlines.is_postponed)
         with frozen_nats_server(follower.data_dir):
             with pytest.raises(BrokerUnavailableError, match="not responding"):
                 await leader.session.conns.scan_js().stream_info(STREAM)
@@ -163,3 +197,23 @@ async def test_write_error_restarts_the_node(nodes: list[LargeStore], index: int
         entry = await node.log.wait_for("nats-server is down")
     assert "recover from a failed write" in str(entry["reason"])
     await node.log.wait_for("nats-server restarted")
+
+
+@pytest.mark.slow
+async def test_write_error_without_a_meta_leader_is_not_forgotten(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster:
+        name, *others = NAMES
+        node = cluster.nodes[name]
+        for other in others:
+            await cluster.stop(other)
+        await eventually(lambda: (status := node.broker.status().cluster) and status.leader is None)
+        (vote,) = (tmp_path / name).rglob("S-R3F*/tav.idx")
+        obstacle = vote.with_name("tav.idx.tmp")  # the stream's next election cannot save its vote
+        obstacle.mkdir()
+        await eventually(lambda: any("write error" in str(entry.get("line")) for entry in node.log.entries))
+        await asyncio.sleep(2 * write_errors.POLL_INTERVAL)
+        obstacle.rmdir()
+        for other in others:
+            await cluster.start(other)
+        await eventually(lambda: node.broker.status().restarts)
+        await cluster.wait_ready()

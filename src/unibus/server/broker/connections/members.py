@@ -7,6 +7,7 @@ nats-server reports it.
 import asyncio
 import contextlib
 import json
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
@@ -48,6 +49,7 @@ class MemberConnections:
         self._consumers = consumers
         self._on_revocation_failed = on_revocation_failed
         self._disconnected = asyncio.Event()
+        self._locked_out_until: dict[str, float] = {}
         self.registry = ConnectionRegistry()
         self.traffic = TrafficLimiter()
 
@@ -70,6 +72,19 @@ class MemberConnections:
                 await self._kick(self.registry.revoke(user))
         except BrokerUnavailableError as error:
             await self._on_revocation_failed(error)
+
+    async def lock_out(self, user: str, seconds: float) -> None:
+        """Disconnect a user for `seconds`, because another node cannot delete the user's revoked consumer yet."""
+        self._locked_out_until[user] = self._context.monotonic() + seconds
+        try:
+            await self._kick(self.registry.revoke(user))
+        except BrokerUnavailableError as error:
+            await self._on_revocation_failed(error)
+
+    def is_locked_out(self, user: str) -> bool:
+        """Return whether `user` must not log in, because a revoked consumer could still deliver to them."""
+        locked_out_until = self._locked_out_until.get(user, -math.inf)
+        return self._context.monotonic() < locked_out_until or self._consumers.has_pending_revocation(user)
 
     async def ban(self, user: str) -> None:
         """Disconnect a user who exceeded a limit, and reject their logins temporarily."""

@@ -81,12 +81,14 @@ class _PendingDeletion:
         revoked: The reader has lost access, and deleting the consumer failed.
         leader: The leader that reported "consumer not found".
         not_found_at: When `leader` first reported that, by the event loop's clock.
+        timed_out: An attempt got no response, perhaps because the consumer's node was reading its store.
     """
 
     delivery: registry.Delivery
     revoked: bool = False
     leader: str | None = None
     not_found_at: float = 0.0
+    timed_out: bool = False
 
 
 class ConsumerManager:
@@ -195,15 +197,20 @@ class ConsumerManager:
             if delivery.token in stalled or (delivery.room == room and delivery.token not in past_end)
         ]
 
-    async def send_busy_notices(self) -> None:
-        """Ask all readers to keep waiting, including those whose delivery is still being opened."""
+    async def send_busy_notices(self, host: str | None = None) -> None:
+        """Ask all readers, or those of the node `host`, to keep waiting. This includes deliveries being opened."""
+        deliveries = list(self._registry) if host is None else self._registry.for_host(host)
         with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
-            for delivery in list(self._registry):
+            for delivery in deliveries:
                 await self._conns.core.publish(subjects.delivery(delivery.user, delivery.token))
 
     def has_pending_revocation(self, user: str) -> bool:
         """Return whether a revoked delivery of `user` may still be active."""
-        return any(deletion.revoked and deletion.delivery.user == user for deletion in self._deletions.values())
+        return user in self.list_pending_revocations()
+
+    def list_pending_revocations(self) -> set[str]:
+        """Return the users who have a revoked delivery that may still be active."""
+        return {deletion.delivery.user for deletion in self._deletions.values() if deletion.revoked}
 
     def on_deleted(self, token: str) -> None:
         """Handle JetStream's report that the consumer `token` was deleted.
@@ -299,6 +306,7 @@ class ConsumerManager:
 
         # 4. Check that access was not revoked meanwhile. The policy knows of a removal before `revoke` is called.
         self._check_open(delivery)
+        self._registry.set_host(delivery, consumer_host(info))
         if log_sequence := await self._authorize(delivery):
             response["log"] = log_sequence  # the reader must know every deletion before it reads
         return {"after": after, **response}
@@ -424,7 +432,7 @@ class ConsumerManager:
         if identity is not None and deletion.revoked:
             # Stop waiting for a slow creation, because the removed reader could subscribe through another node.
             self._consumer_locks.pop(token, None)
-        deleted = await self._delete_consumer(token)
+        deleted = await self._delete_consumer(deletion)
         if not deleted and identity is not None:
             if deletion.leader != leader:
                 deletion.leader = leader
@@ -432,12 +440,14 @@ class ConsumerManager:
             raise BrokerUnavailableError("the cluster leader did not find the consumer; deletion is unconfirmed")
         self._deletions.pop(token, None)
 
-    async def _delete_consumer(self, token: str) -> bool:
+    async def _delete_consumer(self, deletion: _PendingDeletion) -> bool:
         """Wait for a creation in progress, delete the consumer, and return whether JetStream found it."""
+        token = deletion.delivery.token
         try:
             async with asyncio.timeout(DELETE_TIMEOUT), self._consumer_locks.setdefault(token, asyncio.Lock()):
                 return await self._conns.js.delete_consumer(subjects.STREAM, token)
         except TimeoutError:
+            deletion.timed_out = True
             raise BrokerUnavailableError(f"JetStream did not delete the consumer within {DELETE_TIMEOUT:g} s") from None
 
     async def _forget_unlisted(self, identity: NodeIdentity) -> None:
@@ -451,6 +461,8 @@ class ConsumerManager:
         names = await list_consumer_names(self._conns)
         if await fetch_leader(self._conns, identity.node) == leader:
             for token, deletion in tuple(self._deletions.items()):
+                if deletion.timed_out and self._conns.scan_deadlines.is_postponed:
+                    continue  # the leader has forgotten the consumer, but its own node deletes it only after the read
                 if deletion.leader == leader and deletion.not_found_at <= cutoff and token not in names:
                     del self._deletions[token]
 

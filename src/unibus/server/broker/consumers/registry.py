@@ -140,6 +140,7 @@ class ConsumerRegistry:
     def __init__(self) -> None:
         self._by_token: dict[str, Delivery] = {}
         self._by_user: dict[str, dict[str, Delivery]] = {}
+        self._hosts: dict[str, str] = {}  # by token
 
     def __len__(self) -> int:
         return len(self._by_token)
@@ -171,12 +172,21 @@ class ConsumerRegistry:
     def remove(self, token: str) -> Delivery | None:
         """Remove and return the delivery called `token`, if there is one."""
         delivery = self._by_token.pop(token, None)
+        self._hosts.pop(token, None)
         if delivery is not None:
             user_deliveries = self._by_user[delivery.user]
             del user_deliveries[token]
             if not user_deliveries:
                 del self._by_user[delivery.user]
         return delivery
+
+    def set_host(self, delivery: Delivery, node: str) -> None:
+        """Record which node of a cluster runs the consumer of a registered delivery."""
+        self._hosts[delivery.token] = node
+
+    def for_host(self, node: str) -> list[Delivery]:
+        """Return the deliveries whose consumer runs on `node`, or on a node that is not known yet."""
+        return [delivery for delivery in self if self._hosts.get(delivery.token, node) == node]
 
     def for_user(self, user: str, room: str | None = None) -> list[Delivery]:
         """Return a user's deliveries, or only those of `room`."""

@@ -154,6 +154,19 @@ async def count_received_bytes(conns: SystemConnections) -> int:
             raise BrokerUnavailableError("invalid STATSZ response from nats-server")
 
 
+async def knows_leader(conns: SystemConnections, server_id: str) -> bool:
+    """Return whether a cluster's nats-server runs JetStream and has a meta leader. A stalled nats-server answers too.
+
+    Raises:
+        BrokerUnavailableError: The request failed.
+    """
+    match await conns.request_system(f"{server_id}.STATSZ"):
+        case {"statsz": {"jetstream": {"meta": {"leader": leader}}}}:
+            return bool(leader)
+        case _:
+            return False
+
+
 def _cluster_status(cluster: _Cluster, meta: _Meta) -> NatsClusterStatus:
     return NatsClusterStatus(
         cluster=cluster.name,

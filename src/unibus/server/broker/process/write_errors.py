@@ -66,6 +66,8 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions,
         for entry in health.errors:
             if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
                 return entry.error.rpartition(": ")[2]
+        if health.errors:
+            suspected.set()  # HEALTHZ does not check the streams after some errors, such as a missing meta leader
 
 
 async def _is_store_busy(conns: SystemConnections) -> bool:

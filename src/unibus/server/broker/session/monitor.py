@@ -101,7 +101,7 @@ class NatsMonitor:
         """Call `on_reading` in place of each idle heartbeat that a long read may have held up, until cancelled.
 
         Readers would otherwise open new deliveries, and each new delivery could start another long read. Heavy traffic
-        also counts as reading, which is harmless here.
+        also counts as reading, which is harmless on a single node.
         """
         while True:
             before = self.context.backend.count_bytes_read()
@@ -112,13 +112,13 @@ class NatsMonitor:
     async def _record_timeout(self) -> bool:
         """Return whether nats-server must be restarted."""
         was_reading = self.stall.is_reading
-        bytes_read = await self._count_store_reads()
+        bytes_read = await self.count_store_reads()
         must_restart = self.stall.record_timeout(self.context.monotonic(), bytes_read)
         if self.stall.is_reading and not was_reading:
             self.context.log.warning("nats-server is stalled", reason=STALLED)
         return must_restart
 
-    async def _count_store_reads(self) -> int | None:
+    async def count_store_reads(self) -> int | None:
         """Return the bytes that nats-server has read from its store, or None if it does not answer at all."""
         total = self.context.backend.count_bytes_read()
         try:

@@ -25,7 +25,7 @@ from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.scrub.scrubber import Scrubber
-from unibus.server.broker.session.cluster_reads import share_reads
+from unibus.server.broker.session.cluster_reads import ClusterReads
 from unibus.server.broker.session.idle_readers import IdleReaders
 from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
@@ -85,7 +85,7 @@ class NatsSession:
             members.registry,
             members.traffic,
             logins,
-            self.consumers.has_pending_revocation,
+            members.is_locked_out,
             self.ingest.prepare,
             monotonic,
         )
@@ -198,7 +198,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         scope.tasks.spawn(ingest.run_group_commit(), "group commit")
         scope.tasks.spawn(monitor.watch_reads(consumers.send_busy_notices), "busy notices")
     elif monitor.cluster is not None:
-        scope.tasks.spawn(share_reads(monitor, monitor.cluster, consumers.send_busy_notices), "busy notices")
+        scope.tasks.spawn(ClusterReads(monitor, monitor.cluster, consumers, members).run(), "busy notices")
     await ingest.start()
 
     if context.peers is not None:

@@ -140,10 +140,11 @@ async def test_heavy_traffic_is_not_taken_for_reading(nodes: list[LargeStore]) -
     core = nodes[0].session.conns.core
     await asyncio.sleep(2 * IDLE_HEARTBEAT_INTERVAL)  # the start may have read a block
     announcements = await core.subscribe(READING_SUBJECT)
-    await nodes[1].session.conns.core.subscribe("traffic", cb=lambda _: asyncio.sleep(0))
+    traffic = await nodes[1].session.conns.core.subscribe("traffic")
     for _ in range(80):
         await core.publish("traffic", os.urandom(FRAME_BYTES))
         await asyncio.sleep(0.1)
+    assert traffic.pending_msgs
     assert announcements.pending_msgs == 0
 
 

@@ -57,17 +57,24 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions,
         # A follower cannot test whether its store is busy, so a cluster's node asks only if it has a reason.
         if options.cluster is not None and not suspected.is_set():
             continue
-        suspected.clear()
-        try:
-            health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
-        except BrokerUnavailableError:  # an unresponsive nats-server is the supervisor's concern
-            suspected.set()
-            continue
-        for entry in health.errors:
-            if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
-                return entry.error.rpartition(": ")[2]
-        if health.errors:
-            suspected.set()  # HEALTHZ does not check the streams after some errors, such as a missing meta leader
+        if cause := await _fetch_write_error(conns, suspected):
+            return cause
+
+
+async def _fetch_write_error(conns: SystemConnections, suspected: asyncio.Event) -> str | None:
+    """Return the cause of a write error. Leave `suspected` set unless nats-server is entirely healthy."""
+    suspected.clear()
+    try:
+        health = await conns.query(_Healthz, f"{conns.server_id}.HEALTHZ", {"details": True})
+    except BrokerUnavailableError:  # an unresponsive nats-server is the supervisor's concern
+        suspected.set()
+        return None
+    if health.errors:
+        suspected.set()  # HEALTHZ does not check the streams after some errors, such as a missing meta leader
+    for entry in health.errors:
+        if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
+            return entry.error.rpartition(": ")[2]
+    return None
 
 
 async def _is_store_busy(conns: SystemConnections) -> bool:

@@ -67,10 +67,9 @@ class ClusterReads:
 
     async def _are_peers_working(self) -> bool:
         """Ask each peer, because a node keeps its routes for a while if it freezes, and for ever if JetStream stops."""
+        requests = [knows_leader(self._conns, server_id) for server_id in self._cluster.peers.values()]
         try:
-            return all(
-                await asyncio.gather(*(knows_leader(self._conns, peer) for peer in self._cluster.peers.values()))
-            )
+            return all(await asyncio.gather(*requests))
         except BrokerUnavailableError:
             return False
 

@@ -136,6 +136,38 @@ async def test_removed_reader_is_locked_out_of_every_node_during_a_slow_creation
 
 
 @pytest.mark.slow
+async def test_lockout_ends_with_the_deletion_although_a_node_keeps_reading(nodes: list[LargeStore]) -> None:
+    """Otherwise, a backup or another member could keep the removed member out of all their other rooms."""
+    _, node, other_node = nodes
+    member = node.member(ROOM, OTHER_ROOM)
+    conns = node.session.conns
+    creations = await conns.core.subscribe("$JS.API.CONSUMER.CREATE.>")
+    deletions = await conns.core.subscribe("$JS.API.CONSUMER.DELETE.>")
+
+    async def announce_reads() -> None:
+        while True:
+            await conns.core.publish(READING_SUBJECT, NAMES[0].encode())
+            await asyncio.sleep(0.5)
+
+    announcer = asyncio.create_task(announce_reads())
+    try:
+        async with node.connect(member) as connection, slow_disks(nodes, 2):
+            opening = asyncio.create_task(connection.read(after=MIDDLE_FRAME))
+            await eventually(lambda: creations.pending_msgs)
+            node.policy.rooms[member.user] = {OTHER_ROOM}
+            await node.broker.revoke_room(member.user, ROOM)
+            await cancel_tasks(opening)
+            await eventually(lambda: other_node.session.members.is_locked_out(member.user))
+            await eventually(lambda: deletions.pending_msgs >= 3)  # the first request has timed out
+        await eventually(lambda: not any(each.session.members.is_locked_out(member.user) for each in nodes))
+        assert conns.scan_deadlines.is_postponed
+        assert await can_connect(other_node, member)
+    finally:
+        await cancel_tasks(announcer)
+    assert sum(entry["event"] == "user locked out" for entry in other_node.log.entries) == 1
+
+
+@pytest.mark.slow
 async def test_heavy_traffic_is_not_taken_for_reading(nodes: list[LargeStore]) -> None:
     core = nodes[0].session.conns.core
     await asyncio.sleep(2 * IDLE_HEARTBEAT_INTERVAL)  # the start may have read a block

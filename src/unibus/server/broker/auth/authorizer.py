@@ -145,7 +145,9 @@ class LoginAuthorizer:
             if not connection.is_open:  # an open connection stays registered until nats-server reports its end
                 self._registry.remove(attempt.cid)
             raise
-        if connection.revoked or self._is_revoking(user):
+        if self._is_revoking(user):
+            raise UnknownUserError("this user's removal from a room is still in progress: connect again later")
+        if connection.revoked:
             raise UnknownUserError("this user's permissions changed during login: connect again")
         connection.rooms = frozenset((*grants.write, *grants.read))
         self._log.accepted(attempt)

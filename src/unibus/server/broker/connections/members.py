@@ -75,6 +75,8 @@ class MemberConnections:
 
     async def lock_out(self, user: str, seconds: float) -> None:
         """Disconnect a user for `seconds`, because another node cannot delete the user's revoked consumer yet."""
+        if not self.is_locked_out(user):
+            self._context.log.warning("user locked out", user=user, reason="a busy node has yet to delete a consumer")
         self._locked_out_until[user] = self._context.monotonic() + seconds
         try:
             await self._kick(self.registry.revoke(user))

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
@@ -40,6 +40,7 @@ from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_last_before
+from unibus.server.broker.stream.raftz import META_GROUP, RaftNode, fetch_group
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
 
@@ -81,21 +82,22 @@ class _PendingDeletion:
         revoked: The reader has lost access, and deleting the consumer failed.
         leader: The leader that reported "consumer not found".
         not_found_at: When `leader` first reported that, by the event loop's clock.
-        timed_out: An attempt got no response, perhaps because the consumer's node was reading its store.
+        meta_index: An index of the meta group's log, up to which the log contains the deletion.
     """
 
     delivery: registry.Delivery
     revoked: bool = False
     leader: str | None = None
     not_found_at: float = 0.0
-    timed_out: bool = False
+    meta_index: int | None = None
 
 
 class ConsumerManager:
     """The deliveries of one session. `identity` is None outside a cluster.
 
     `skip_ahead` gets a room, a sequence and the stream's state. It returns a sequence to start after that is cheaper
-    for nats-server, and from which the reader gets the same frames.
+    for nats-server, and from which the reader gets the same frames. `list_peers` returns the names of the other
+    nodes that are up.
     """
 
     def __init__(
@@ -108,6 +110,7 @@ class ConsumerManager:
         on_delivery_rejected: DeliveryRejectedHook,
         check_replica: Callable[[str | None], Awaitable[None]],
         skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
+        list_peers: Callable[[], Iterable[str]],
     ) -> None:
         self._conns = conns
         self._policy = policy
@@ -118,6 +121,7 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._skip_ahead = skip_ahead
+        self._list_peers = list_peers
         self._deletions: dict[str, _PendingDeletion] = {}
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -432,22 +436,21 @@ class ConsumerManager:
         if identity is not None and deletion.revoked:
             # Stop waiting for a slow creation, because the removed reader could subscribe through another node.
             self._consumer_locks.pop(token, None)
-        deleted = await self._delete_consumer(deletion)
+        deleted = await self._delete_consumer(token)
         if not deleted and identity is not None:
             if deletion.leader != leader:
                 deletion.leader = leader
+                deletion.meta_index = None
                 deletion.not_found_at = asyncio.get_running_loop().time()
             raise BrokerUnavailableError("the cluster leader did not find the consumer; deletion is unconfirmed")
         self._deletions.pop(token, None)
 
-    async def _delete_consumer(self, deletion: _PendingDeletion) -> bool:
+    async def _delete_consumer(self, token: str) -> bool:
         """Wait for a creation in progress, delete the consumer, and return whether JetStream found it."""
-        token = deletion.delivery.token
         try:
             async with asyncio.timeout(DELETE_TIMEOUT), self._consumer_locks.setdefault(token, asyncio.Lock()):
                 return await self._conns.js.delete_consumer(subjects.STREAM, token)
         except TimeoutError:
-            deletion.timed_out = True
             raise BrokerUnavailableError(f"JetStream did not delete the consumer within {DELETE_TIMEOUT:g} s") from None
 
     async def _forget_unlisted(self, identity: NodeIdentity) -> None:
@@ -459,12 +462,19 @@ class ConsumerManager:
             return
         leader = await fetch_leader(self._conns, identity.node)
         names = await list_consumer_names(self._conns)
-        if await fetch_leader(self._conns, identity.node) == leader:
-            for token, deletion in tuple(self._deletions.items()):
-                if deletion.timed_out and self._conns.scan_deadlines.is_postponed:
-                    continue  # the leader has forgotten the consumer, but its own node deletes it only after the read
-                if deletion.leader == leader and deletion.not_found_at <= cutoff and token not in names:
-                    del self._deletions[token]
+        nodes: dict[str, RaftNode] = {}
+        if self._conns.scan_deadlines.is_postponed:
+            # The leader forgets a consumer at once, but a node that is reading may delete it only after the read.
+            nodes = await fetch_group(self._conns, [identity.node, *self._list_peers()], META_GROUP)
+        if await fetch_leader(self._conns, identity.node) != leader:
+            return
+        for token, deletion in tuple(self._deletions.items()):
+            if deletion.leader != leader or deletion.not_found_at > cutoff or token in names:
+                continue
+            if deletion.meta_index is None:  # fixed once, so that later requests cannot prolong the wait
+                deletion.meta_index = max((node.committed for node in nodes.values()), default=0)
+            if all(node.applied >= deletion.meta_index for node in nodes.values()):
+                del self._deletions[token]
 
     async def _on_advisory(self, message: Msg) -> None:
         self.on_deleted(message.subject.rpartition(".")[2])

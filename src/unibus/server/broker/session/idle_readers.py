@@ -6,7 +6,6 @@ meanwhile. The last frame of a quiet room can be anywhere in the store.
 The end of the stream is always fetched before the room's last frame, so a frame that arrives meanwhile is delivered.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -17,7 +16,7 @@ from unibus.server.broker.consumers.seek import has_frames_after
 from unibus.server.broker.scrub.inspection import describe
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.raftz import fetch_raftz
+from unibus.server.broker.stream.raftz import fetch_group
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
@@ -68,5 +67,5 @@ class IdleReaders:
         group = stream.cluster.raft_group if stream else ""
         routes = await self.conns.request_system(f"{self.conns.server_id}.ROUTEZ")
         nodes = [self.options.node, *(peer.name for peer in view.parse_peers(routes))]
-        reports = await asyncio.gather(*(fetch_raftz(self.conns, node, group) for node in nodes))
-        return {node: report.term for node, report in zip(nodes, reports, strict=True) if report is not None}
+        reports = await fetch_group(self.conns, nodes, group)
+        return {node: report.term for node, report in reports.items()}

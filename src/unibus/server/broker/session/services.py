@@ -172,6 +172,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         context.hooks.on_delivery_rejected,
         scrubber.check_readable,
         IdleReaders(conns, options, scrubber.check_readable).skip_ahead,
+        monitor.peers,
     )
     scope.on_close(consumers.close)
     await consumers.start()

@@ -87,6 +87,12 @@ class Spool:
                 f"sqlite3 {shell_quote(self.path)} {statement}"
             )
 
+    def read_binding(self, name: str) -> str | None:
+        """Return what the spool belongs to, such as its room, or None if that is not recorded yet."""
+        with self._transaction():
+            row = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
+        return None if row is None else str(row[0])
+
     def append(self, payloads: Sequence[bytes]) -> bool:
         """Save all payloads and return True, or save none and return False because the spool is full."""
         with self._transaction("IMMEDIATE"):

@@ -145,7 +145,7 @@ class SpoolRun:
                 # Only the client's own timeout ends a connection attempt, because that timeout allows for a slow line.
                 async with self._cli.connect(send_timeout=SEND_TIMEOUT) as client:
                     spool.bind("bus_id", client.id)
-                    room = await self._open_room(client, self._room)
+                    room = await self._open_room(client, self._choose_room(spool))
                     spool.bind("room_id", room.id)
                     # Connecting is no stall, and logging in to NATS will take about as many round trips again.
                     self._progress_at += 2 * (time.monotonic() - started_at)
@@ -157,6 +157,12 @@ class SpoolRun:
                 resume_at = time.monotonic() + max(next(delays), error.retry_after or 0)
                 while time.monotonic() < resume_at and not self._is_out_of_patience():  # noqa: ASYNC110 - patience varies
                     await asyncio.sleep(POLL_INTERVAL)
+
+    def _choose_room(self, spool: Spool) -> str:
+        """Prefer the recorded id to the name, because an admin can add this user to another room with that name."""
+        if self._room.startswith("@"):  # nobody can take this name, and the other user may have left the recorded room
+            return self._room
+        return spool.read_binding("room_id") or self._room
 
     async def _send_batch(self, spool: Spool, client: "Client", room: "Room") -> None:
         """Send some of the oldest messages, and delete those that are stored."""

@@ -17,7 +17,7 @@ import pytest
 from tests.integration.cli.conftest import RoomFactory, UserFactory
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
-from tests.support.cli_devices import history
+from tests.support.cli_devices import fail, history
 from tests.support.full_disk import full_disk
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
@@ -187,12 +187,26 @@ def test_spool_refuses_another_key_room_or_bus(
     assert "belongs to the key" in add_user("eve").run_error(*send, "text")
     assert "belongs to the room '" in ada.run_error("send", add_room(), "--spool", str(path), "text")
     assert count_waiting(path) == 0
-    for name in ("room_id", "bus_id"):
-        execute(path, f"UPDATE bindings SET value = 'other' WHERE name = '{name}'")  # noqa: S608 - a constant
-        result = ada.run(*send, "text")
-        assert result.status == 1
-        assert f"belongs to the {name.replace('_', ' ')} 'other'" in result.err
+    execute(path, "UPDATE bindings SET value = 'other' WHERE name = 'bus_id'")
+    assert "belongs to the bus id 'other'" in fail(ada, *send, "text")
     assert history(ada, send[1]) == ["first"]
+
+
+def test_admin_cannot_block_or_attract_a_backlog_with_a_room_of_the_same_name(
+    ada: CliUser, add_user: UserFactory, room: str, path: Path, send: tuple[str, ...]
+) -> None:
+    machine = add_user("machine")
+    own_room = machine.run_json("room", "create", room)[0]["room"]
+    machine.run_ok(*send, "first")
+    ada.run_ok("room", "add", room, machine.home.name)
+    machine.run_ok(*send, "second")
+    assert history(machine, own_room) == ["first", "second"]
+
+    machine.run_ok("room", "archive", own_room)
+    machine.run_ok("room", "leave", own_room)
+    assert "redirect" not in fail(machine, *send, "third")  # following that advice would send to the admin
+    assert count_waiting(path) == 1
+    assert history(ada, room) == []
 
 
 def test_error_says_how_to_correct_a_mistyped_room(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:

@@ -68,7 +68,7 @@ def test_files_from_the_guides_are_ignored(clone: Path) -> None:
         bob.nk bob.nk.state bob.card helper.py echo.py alice.pem authority.key authority.pem authority.srl node.key
         node.csr node.ext node.crt unibus.conf compose.override.yaml bus.backup bus.export local_files.old/lock
         nats-server nats-server-v2.15.1-linux-amd64.tar.gz SHA256SUMS build/unibus.caddy backup.key recipients.txt
-        bus.backup.age
+        bus.backup.age keys/web-1.nk recovery-code
     """
     assert git(clone, "check-ignore", *names.split()).stdout.split() == names.split()
 

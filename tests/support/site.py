@@ -24,6 +24,16 @@ EXAMPLES = ROOT / "deploy" / "proxy"
 # Linux routes this destination to the socket's own source address. So only a program that binds `HIDDEN` reaches a
 # server on `HIDDEN` under this name.
 ANY, HIDDEN = "0.0.0.0", "127.0.0.9"  # noqa: S104 - dialled, not bound
+_STOP_TIMEOUT = 10.0
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    """End a proxy. nginx needs SIGTERM to end its workers, but tinyproxy can miss that signal just after it starts."""
+    process.terminate()
+    try:
+        process.wait(_STOP_TIMEOUT)
+    except subprocess.TimeoutExpired:
+        process.kill()
 
 
 class RecordingUser(CliUser):
@@ -82,7 +92,7 @@ class Site:
         (self.home / "config").write_text(config)
         environment = {"HOME": str(self.home), "PATH": f"{os.environ['PATH']}:/usr/sbin"}
         process = self._stack.enter_context(subprocess.Popen(command, cwd=self.home, env=environment))
-        self._stack.callback(process.terminate)
+        self._stack.callback(_stop, process)
         while True:
             assert process.poll() is None, f"{command[0]} exited"
             with socket.socket() as probe:

@@ -146,7 +146,7 @@ class LoginAuthorizer:
                 self._registry.remove(attempt.cid)
             raise
         if self._is_revoking(user):
-            raise UnknownUserError("this user's removal from a room is still in progress: connect again later")
+            raise UnknownUserError("a removal or revocation is still in progress for this user: connect again later")
         if connection.revoked:
             raise UnknownUserError("this user's permissions changed during login: connect again")
         connection.rooms = frozenset((*grants.write, *grants.read))

@@ -192,6 +192,15 @@ def test_spool_refuses_another_key_room_or_bus(
     assert history(ada, send[1]) == ["first"]
 
 
+def test_spool_refuses_another_direct_room_with_the_same_user(ada: CliUser, add_user: UserFactory, path: Path) -> None:
+    send = ("send", f"@{add_user('bob').home.name}", "--spool", str(path))
+    ada.run_ok(*send, "first")
+    execute(path, "UPDATE bindings SET value = 'other' WHERE name = 'room_id'")
+    assert "belongs to the room id 'other'" in fail(ada, *send, "second")
+    assert count_waiting(path) == 1
+    assert history(ada, send[1]) == ["first"]
+
+
 def test_admin_cannot_block_or_attract_a_backlog_with_a_room_of_the_same_name(
     ada: CliUser, add_user: UserFactory, room: str, path: Path, send: tuple[str, ...]
 ) -> None:

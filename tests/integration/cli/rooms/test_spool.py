@@ -193,7 +193,7 @@ def test_spool_refuses_another_key_room_or_bus(
 
 
 def test_spool_refuses_another_direct_room_with_the_same_user(ada: CliUser, add_user: UserFactory, path: Path) -> None:
-    send = ("send", f"@{add_user('bob').home.name}", "--spool", str(path))
+    send = ("send", f"@{add_user('peer').home.name}", "--spool", str(path))
     ada.run_ok(*send, "first")
     execute(path, "UPDATE bindings SET value = 'other' WHERE name = 'room_id'")
     assert "belongs to the room id 'other'" in fail(ada, *send, "second")

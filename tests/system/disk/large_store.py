@@ -26,14 +26,18 @@ BLOCKS = 8
 MIDDLE_FRAME = BLOCKS * FRAMES_PER_BLOCK + 2
 
 
-def trace_blocks(data_dir: Path, *options: str) -> AbstractAsyncContextManager[None]:
-    blocks = [f"--trace-path={path}" for path in data_dir.rglob(f"streams/{subjects.STREAM}/msgs/*.blk")]
+def trace_blocks(data_dir: Path, *options: str, skip_last: bool = False) -> AbstractAsyncContextManager[None]:
+    paths = sorted(data_dir.rglob(f"streams/{subjects.STREAM}/msgs/*.blk"), key=lambda path: int(path.stem))
+    if skip_last:
+        paths.pop()
+    blocks = [f"--trace-path={path}" for path in paths]
     return trace_nats_server(data_dir, data_dir.with_suffix(".trace"), *options, *blocks)
 
 
-def slow_reads(data_dir: Path, seconds: float) -> AbstractAsyncContextManager[None]:
-    """Delay each read of a block."""
-    return trace_blocks(data_dir, "--trace=read", f"--inject=read:delay_enter={round(seconds * 1000)}ms")
+def slow_reads(data_dir: Path, seconds: float, *, skip_last: bool = False) -> AbstractAsyncContextManager[None]:
+    """Delay each read of a block, even a read that the page cache serves. `skip_last` exempts the newest block."""
+    delay = f"--inject=read:delay_enter={round(seconds * 1000)}ms"
+    return trace_blocks(data_dir, "--trace=read", delay, skip_last=skip_last)
 
 
 def start_counting_blocks(data_dir: Path) -> Callable[[], int]:

@@ -158,7 +158,9 @@ async def remove_during_creation(store: LargeStore, stall_seconds: float) -> Non
     member = store.member(ROOM, OTHER_ROOM)
     count_blocks = start_counting_blocks(store.data_dir)
     block_seconds = stall_seconds / (BLOCKS - 1)
-    async with store.connect(member) as connection, slow_reads(store.data_dir, block_seconds), store.sending():
+    # nats-server caches a block for 10 s. If reading the newest block took longer, every write would read it again.
+    slow_disk = slow_reads(store.data_dir, block_seconds, skip_last=True)
+    async with store.connect(member) as connection, slow_disk, store.sending():
         opening = asyncio.create_task(connection.read(after=MIDDLE_FRAME))
         await eventually(lambda: count_blocks() >= 1, timeout=stall_seconds + 20)
         store.policy.rooms[member.user] = {OTHER_ROOM}

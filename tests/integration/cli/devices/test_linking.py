@@ -31,9 +31,12 @@ def test_second_machine_reads_all_history(root: CliUser, machine: MachineFactory
         with on_terminal(new, "device", "link", token) as joining:
             joining.answer("Did you just create this token yourself, or request it from the person who hosts", "y")
             joining.wait_for("waiting for the other device")
-            screen.answer("Digits", WRONG_DIGITS)
+            # `answer` waits for a space, which click 8.2 writes to the standard output that this command has closed.
+            screen.wait_for("Digits shown on the new machine:")
+            screen.type(WRONG_DIGITS)
             screen.wait_for("type them again")
-            screen.answer("Digits", re.findall(r"token: ([0-9 ]+)", joining.screen)[0])
+            screen.wait_for("Digits shown on the new machine:")
+            screen.type(re.findall(r"token: ([0-9 ]+)", joining.screen)[0])
             assert (screen.finish(), joining.finish()) == (0, 0)
     assert f"this machine is now a device of {old.handle} on bus" in joining.screen
 

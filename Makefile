@@ -150,7 +150,7 @@ lock: $(STAMP) ## regenerate the lock files from pyproject.toml; ARGS=--upgrade 
 	$(BIN)/uv pip compile --quiet $(ARGS) --generate-hashes --no-header --group site --output-file docs/site/requirements.lock
 
 release-check: $(STAMP) ## build the last commit into dist/, and run its wheel on each supported Python; needs micromamba
-	@scripts/dist
+	@PYTHON="$(CURDIR)/$(BIN)/python" scripts/dist
 	$(BIN)/python -m pytest --quiet -m release tests/system/release/test_dist.py
 	@scripts/release-check
 

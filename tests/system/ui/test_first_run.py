@@ -158,7 +158,10 @@ async def test_from_the_link_to_a_household(tmp_path: Path) -> None:
 
         await press(page, "Settings")
         await check_variants(page, "administrator-settings", "by First browser")
-        await press(page, "Sign out pixel", "Sign out", "Finish the review")
+        await press(page, "Sign out pixel", "Sign out")
+        await see(page, "What it changed")  # the review cannot be finished before it has loaded
+        await press(page, "Finish the review")
+        await expect(page.get_by_role("dialog", name="pixel is signed out")).to_have_count(0)
         await check_screen(phone, "signed-out", "signed out by “First browser”")
 
         thief = await visitors.open(server.shell.run_json("ui", "pair", "lost", "--admin")[0]["url"])

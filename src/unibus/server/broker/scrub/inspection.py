@@ -25,6 +25,7 @@ from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
 from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
 from unibus.server.broker.stream.raftz import RaftNode, fetch_raftz
+from unibus.server.broker.stream.rooms_stream import is_unfinished_import
 from unibus.server.broker.system_connections import SystemConnections
 
 _BATCH_SIZE = 256
@@ -126,11 +127,14 @@ class Inspection:
 async def describe(conns: SystemConnections, name: str, local_node: str) -> StreamPlacement | None:
     """Return a stream's placement, or None if it does not exist.
 
+    An unfinished import counts as missing. nats-server lists no followers while it restores a stream, so the stream
+    would look damaged or under-replicated, and a repair would make the import fail.
+
     Raises:
         BrokerUnavailableError: The stream has no leader.
     """
     response = await conns.js.with_timeout(_INFO_TIMEOUT).request_or_none(f"STREAM.INFO.{name}")
-    if response is None:
+    if response is None or is_unfinished_import(response["config"].get("subjects")):
         return None
     if "name" not in response.get("cluster", {}):  # a standalone nats-server
         response["cluster"] = {"leader": local_node}

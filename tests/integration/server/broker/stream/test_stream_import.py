@@ -11,6 +11,7 @@ from nats.js.errors import NoStreamResponseError
 from tests.support.broker.external import external_harness
 from unibus.errors import ConstraintError
 from unibus.model.subjects import STORED, STREAM
+from unibus.server.broker.scrub.inspection import describe
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream, snapshot, stream_import
 from unibus.server.broker.system_connections import SystemConnections
@@ -57,6 +58,14 @@ async def test_unfinished_import_takes_no_messages_and_is_replaced_only_by_its_o
     assert (await rooms_stream.fetch_state(conns)).messages == 0
     await attempt.run("own")
     assert await rooms_stream.fetch_state(conns) == attempt.state
+
+
+async def test_import_is_hidden_from_the_scrubber_until_it_finishes(attempt: Import) -> None:
+    conns = attempt.conns
+    await snapshot.load(conns, attempt.path, attempt.state, attempt.options, subject=rooms_stream.import_subject("own"))
+    assert await describe(conns, STREAM, "node") is None
+    await attempt.run("own")
+    assert await describe(conns, STREAM, "node") is not None
 
 
 async def test_messages_after_a_finished_import_are_never_deleted(attempt: Import) -> None:

@@ -67,10 +67,13 @@ def is_unfinished_import(subjects: Sequence[str] | None) -> bool:
     return any(subject.startswith(_IMPORT_PREFIX) for subject in subjects or ())
 
 
-async def finish_import(conns: SystemConnections) -> None:
-    """Let an imported stream accept frames. It is never replaced after this."""
+async def finish_import(conns: SystemConnections, numbering: Numbering) -> None:
+    """Let an imported stream accept frames. It is never replaced after this.
+
+    `numbering` is stored again, because a late update from another node has the replaced stream's metadata.
+    """
     info = await conns.js.request(f"STREAM.INFO.{STREAM}")
-    await conns.js.update_stream({**info["config"], "subjects": [STORED]})
+    await conns.js.update_stream(with_numbering({**info["config"], "subjects": [STORED]}, numbering))
 
 
 def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> bool:

@@ -36,6 +36,8 @@ SETTLE_TIMEOUT = 5.0
 _POLL_INTERVAL = 0.1
 _ERR_INSUFFICIENT_STORAGE = 10047
 """JetStream's error code when the snapshot exceeds its storage limit."""
+_ERR_STREAM_EXISTS = 10130
+"""JetStream's error code when the stream appears during the restore. Another node's update of the stream creates it."""
 _DISK_FULL = re.compile("no space left|quota exceeded|file too large")
 """Operating system errors, for which JetStream has no code."""
 _SUCCESS_STATUSES = (None, "204")
@@ -112,6 +114,8 @@ async def load(
             code == _ERR_INSUFFICIENT_STORAGE or _DISK_FULL.search(reason)
         ):
             raise StorageUnavailableError("not enough disk space for the messages: free up space and try again")
+        case {"error": {"err_code": code}} if code == _ERR_STREAM_EXISTS:
+            raise BrokerUnavailableError("another node changed the message stream during the import: try again")
         case {"error": _}:
             raise BackupInvalidError("nats-server cannot read the message snapshot")
     actual = await (_wait_for_state(conns, state) if options.cluster else current_state(conns))

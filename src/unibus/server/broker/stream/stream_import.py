@@ -55,7 +55,7 @@ async def import_snapshot(
             await conns.js.delete_stream(STREAM)
         await snapshot.load(conns, path, state, options, subject=subject)
         await asyncio.to_thread(_sync_stream, options.store_dir)
-        await rooms_stream.finish_import(conns)
+        await rooms_stream.finish_import(conns, state.numbering)
     try:
         async with asyncio.timeout(REPLICATION_TIMEOUT):
             while (imported := await _fetch_replicated(conns, state)) is None:  # noqa: ASYNC110 - there is no event

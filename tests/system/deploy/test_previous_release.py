@@ -32,6 +32,8 @@ GATEWAY = "https://alerts.example.org"
 # The service pushes only to port 443 of a public address. This one exists only on the hosts' network.
 PUSH_ADDRESS = "93.184.215.14"
 TIMEOUT = 180  # seconds
+# Just after a release, today's code is identical to that release, so an upgrade would have nothing to install.
+CHANGE_CODE = "echo '# Changed since the release.' >>src/unibus/__init__.py"
 INSTALL_NODE = "service install --domain bus.example.org"
 INSTALL_OTHERS = (
     "service install gateway --domain alerts.example.org",
@@ -243,7 +245,7 @@ def test_upgrade_rollback_and_move_keep_phones_pushes_and_tokens(server: Server,
             server.as_root(f"echo {certificate} >/usr/local/share/ca-certificates/push.crt && update-ca-certificates")
             await asyncio.to_thread(walk_through, Household(server, push_service))
 
-    install_package(server)
+    install_package(server, CHANGE_CODE)
     server.as_alice(f"python3 -m venv previous && previous/bin/pip install -q {build_first_release(server, PREVIOUS)}")
     server.as_operator(f"ip address add {PUSH_ADDRESS}/32 dev bridge")
     with server.hosts.join_network(server.hosts_file):

@@ -95,12 +95,15 @@ def build_first_release(server: Server, version: str = "0.1.0") -> str:
     return f"~/old/unibus-{version}-*.whl"
 
 
-def install_package(server: Server) -> None:
-    """Install unibus with pipx. Later commands run in the home directory, which has a bot and backup keys."""
+def install_package(server: Server, *edits: str) -> None:
+    """Install unibus with pipx, from a wheel of the clone with `edits`.
+
+    Later commands run in the home directory, which has a bot and backup keys.
+    """
     server.as_root(ALLOW_SUDO.replace("alice", server.user))
     server.directory = "~"
     server.as_alice("python3 -m venv tools")
-    server.as_alice(f"pipx install {build_wheel(server, 'first')}")
+    server.as_alice(f"pipx install {build_wheel(server, 'first', *edits)}")
     server.as_alice(f"printf %s {shlex.quote((ROOT / 'examples/echo.py').read_text())} >echo.py")
     server.as_alice("ssh-keygen -q -t ed25519 -N '' -f backup.key && mkdir -p .ssh")
     server.as_alice("tee .ssh/authorized_keys recipients.txt <backup.key.pub")

@@ -9,7 +9,7 @@ import pytest
 from tests.support.bus import run_bus
 from tests.support.polling import eventually
 from unibus import Client, Room
-from unibus.server.broker.stream.retention import RetentionEnforcer
+from unibus.server.broker.retention.enforcer import RetentionEnforcer
 
 HOUR = 3600
 

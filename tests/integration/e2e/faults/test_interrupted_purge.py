@@ -23,8 +23,8 @@ from unibus.client._queues.log import QueueLog
 from unibus.client._queues.state import QueueState
 from unibus.client._queues.worker import MAX_READ_DELAY
 from unibus.model.subjects import STREAM
-from unibus.server.broker.stream import retention
-from unibus.server.broker.stream.sender_purge import PURGE_FILE
+from unibus.server.broker.retention import enforcer
+from unibus.server.broker.retention.sender_purge import PURGE_FILE
 from unibus.server.store.jetstream import JetStream
 
 
@@ -57,7 +57,7 @@ async def bus(tmp_path: Path) -> AsyncIterator[RunningBus]:
             raise BrokerUnavailableError
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(retention, "LARGE_STORE_BYTES", 0)
+            patch.setattr(enforcer, "LARGE_STORE_BYTES", 0)
             patch.setattr(JetStream, "purge", purge_and_fail)
             await bus.node.broker.apply_retention(submitter.id, None, 1)
         assert (await bus.node.broker.messages.state()).messages == 3
@@ -109,7 +109,7 @@ async def test_lagging_worker_does_not_repeat_a_job_whose_result_was_purged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, large_store_bytes: int
 ) -> None:
     """Bob has received the job, but flow control holds back ada's result until retention has deleted it."""
-    monkeypatch.setattr(retention, "LARGE_STORE_BYTES", large_store_bytes)
+    monkeypatch.setattr(enforcer, "LARGE_STORE_BYTES", large_store_bytes)
     follow = QueueLog.follow
     has_frame = asyncio.Event()
     may_continue = asyncio.Event()

@@ -24,6 +24,8 @@ from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
+from unibus.server.broker.retention.enforcer import RetentionEnforcer
+from unibus.server.broker.retention.sender_purge import SenderPurger
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.cluster_reads import ClusterReads
 from unibus.server.broker.session.idle_readers import IdleReaders
@@ -35,9 +37,7 @@ from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.latest import LatestFrames
 from unibus.server.broker.stream.limits import StreamLimits
-from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.stream.room_meter import RoomMeter
-from unibus.server.broker.stream.sender_purge import SenderPurger
 from unibus.server.broker.system_connections import SystemConnections
 
 DRAIN_TIMEOUT = 2.0

@@ -21,6 +21,7 @@ import nats.errors
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.frames import FRAME_OVERHEAD
 from unibus.model.subjects import STREAM, room_messages
+from unibus.server.broker.retention.sender_purge import SenderPurger
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import (
     MAX_OVERSHOOT,
@@ -32,7 +33,6 @@ from unibus.server.broker.stream.frame_sizes import (
     scan_frames_after,
     search_start,
 )
-from unibus.server.broker.stream.sender_purge import SenderPurger
 from unibus.server.broker.system_connections import SystemConnections
 
 SEGMENT_FRAMES = 1_000

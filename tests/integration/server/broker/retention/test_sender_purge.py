@@ -12,9 +12,9 @@ from tests.support.broker.blocks import BLOCK_BYTES, CACHE_SECONDS, count_bytes_
 from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarness, MemberConnection, SettableClock
 from unibus.model import subjects
 from unibus.server.broker.consumers import listing
-from unibus.server.broker.stream import retention, sender_purge
-from unibus.server.broker.stream.retention import MAX_OVERDUE_SECONDS
-from unibus.server.broker.stream.sender_purge import PURGE_FILE
+from unibus.server.broker.retention import enforcer, sender_purge
+from unibus.server.broker.retention.enforcer import MAX_OVERDUE_SECONDS
+from unibus.server.broker.retention.sender_purge import PURGE_FILE
 
 QUIET_ROOM = "c" * 26
 DAY = 86_400
@@ -38,7 +38,7 @@ async def test_pass_reads_in_proportion_to_what_expires(
     harness: BrokerHarness, clock: SettableClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This also notices a nats-server whose purge of one subject no longer stops at that subject's next frame."""
-    monkeypatch.setattr(retention, "MAX_OVERDUE_SECONDS", 0)
+    monkeypatch.setattr(enforcer, "MAX_OVERDUE_SECONDS", 0)
     members = [harness.member(ROOM, OTHER_ROOM) for _ in range(2)]
     async with harness.connect(members[0]) as first, harness.connect(members[1]) as second:
         await fill_block([first, second])
@@ -66,7 +66,7 @@ async def test_pass_reads_in_proportion_to_what_expires(
 
 @pytest.fixture
 def large_store(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retention, "LARGE_STORE_BYTES", 0)
+    monkeypatch.setattr(enforcer, "LARGE_STORE_BYTES", 0)
 
 
 @pytest.mark.usefixtures("large_store")

@@ -15,9 +15,9 @@ from tests.support.broker.privileged import privileged_harness
 from tests.support.broker.raw_client import MALFORMED_HEADERS, headers, raw_member
 from unibus.crypto.frames import FRAME_OVERHEAD
 from unibus.model.subjects import STREAM, room_messages
+from unibus.server.broker.retention.enforcer import RetentionEnforcer
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import MAX_SCAN_FRAMES, fetch_frames
-from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -191,8 +191,8 @@ async def test_long_purge_returns_early_and_is_continued(
     max_bytes: int | None,
 ) -> None:
     """The owner's request makes the first call, and the sweep makes the others."""
-    monkeypatch.setattr("unibus.server.broker.stream.retention.PURGE_STEP_FRAMES", 4)
-    monkeypatch.setattr("unibus.server.broker.stream.retention._PURGE_SECONDS", 0)
+    monkeypatch.setattr("unibus.server.broker.retention.enforcer.PURGE_STEP_FRAMES", 4)
+    monkeypatch.setattr("unibus.server.broker.retention.enforcer._PURGE_SECONDS", 0)
     async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as connection:
         for number in range(10):
             await connection.publish(ROOM, b"%d" % number * 1000)

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from unibus.server.broker.retention.enforcer import SEGMENT_BYTES, SEGMENT_FRAMES, RoomUsage, Segment
 from unibus.server.broker.stream.frame_sizes import FrameSize
-from unibus.server.broker.stream.retention import SEGMENT_BYTES, SEGMENT_FRAMES, RoomUsage, Segment
 
 SIZES = st.lists(st.integers(1, SEGMENT_BYTES), min_size=1, max_size=30)
 LIMITS = st.integers(0, 8 * SEGMENT_BYTES)

@@ -47,7 +47,8 @@ from unibus.server.broker.scrub import inspection
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session import monitor, stall
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import frame_sizes, rooms_stream, snapshot
+from unibus.server.broker.snapshots import snapshot
+from unibus.server.broker.stream import frame_sizes, rooms_stream
 
 MIDDLE_MESSAGE = Position(MIDDLE_FRAME, 0)
 

@@ -12,7 +12,8 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import NatsSupervisor
-from unibus.server.broker.stream import rooms_stream, snapshot, stream_import
+from unibus.server.broker.snapshots import snapshot, stream_import
+from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable

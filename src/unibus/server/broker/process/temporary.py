@@ -24,7 +24,7 @@ from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.stale_index import remove_stale_indexes
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import snapshot
+from unibus.server.broker.snapshots import snapshot
 from unibus.server.broker.system_connections import SystemConnections, connect_core
 from unibus.server.services.interfaces import StreamState
 

@@ -16,7 +16,8 @@ from unibus._util.files import sync
 from unibus.errors import ConstraintError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import rooms_stream, snapshot
+from unibus.server.broker.snapshots import snapshot
+from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.replicas import replication_state
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState

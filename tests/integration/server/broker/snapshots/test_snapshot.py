@@ -13,7 +13,7 @@ from tests.support.broker.harness import OTHER_ROOM, BrokerHarness, LogRecorder,
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus.server.broker.process.temporary import restore_stream, temporary_nats
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream.snapshot import save, send_chunk
+from unibus.server.broker.snapshots.snapshot import save, send_chunk
 from unibus.server.services.interfaces import StreamState
 
 ROOM = "c" * 26

@@ -29,8 +29,9 @@ from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.process.temporary import restore_stream, temporary_nats, trial_restore
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.stream import rooms_stream, snapshot
-from unibus.server.broker.stream.snapshot_check import check_snapshot
+from unibus.server.broker.snapshots import snapshot
+from unibus.server.broker.snapshots.snapshot_check import check_snapshot
+from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 

@@ -21,8 +21,8 @@ from unibus._machine.server_layout import RECOVERY_TIMEOUT
 from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.snapshots.snapshot_check import ARCHIVE_VERSION, SUBJECT_DELIMITER, check_snapshot
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.snapshot_check import ARCHIVE_VERSION, SUBJECT_DELIMITER, check_snapshot
 from unibus.server.broker.system_connections import SystemConnections, parse_minor_version
 from unibus.server.services.interfaces import StreamState
 

@@ -40,7 +40,7 @@ from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.errors import UnavailableError
 from unibus.model import subjects
 from unibus.server.broker import system_connections
-from unibus.server.broker.consumers import manager, seek
+from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import inspection
@@ -209,7 +209,7 @@ async def test_retries_do_not_start_more_scans(store: LargeStore) -> None:
                 request = {"room": ROOM, "token": token, "after": MIDDLE_FRAME, "replaces": previous}
                 requests.append(asyncio.create_task(connection.request_delivery(request)))
                 previous = token
-                await asyncio.sleep(manager.DELETE_TIMEOUT + 0.5)
+                await asyncio.sleep(deleter.DELETE_TIMEOUT + 0.5)
             assert creations.pending_msgs == 1
         *_, response = await asyncio.gather(*requests)
     assert response == {"after": MIDDLE_FRAME}

@@ -15,7 +15,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM
 from unibus.server.broker import system_connections
-from unibus.server.broker.consumers import manager
+from unibus.server.broker.consumers import deleter
 from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
@@ -272,7 +272,8 @@ async def test_revoked_deliveries_leak_no_memory(harness: BrokerHarness) -> None
             await reader_conn.read()
         await harness.broker.revoke_room(reader.user, ROOM)
         await reader_conn.closed.wait()
-    assert [name for name, value in vars(deliveries).items() if isinstance(value, set | dict) and value] == []
+    attributes = vars(deliveries) | vars(vars(deliveries)["_deleter"])
+    assert [name for name, value in attributes.items() if isinstance(value, set | dict) and value] == []
 
 
 async def test_advisory_after_shutdown_leaves_no_task(harness: BrokerHarness) -> None:
@@ -290,7 +291,7 @@ async def test_delivery_that_is_replaced_while_it_opens_blocks_logins_only_after
 ) -> None:
     """A reader replaces a delivery that a starved nats-server is too slow to open, or to delete."""
     monkeypatch.setattr(system_connections, "JETSTREAM_TIMEOUT", 0.5)
-    monkeypatch.setattr(manager, "DELETE_TIMEOUT", 0.1)
+    monkeypatch.setattr(deleter, "DELETE_TIMEOUT", 0.1)
     consumers = harness.broker.supervisor.running().consumers
     user = harness.member(ROOM).user
     replies: asyncio.Queue[bytes] = asyncio.Queue()

@@ -1,8 +1,7 @@
 """Opens and closes deliveries: a member requests one, the policy authorizes it, and a consumer is created.
 
 Members cannot use the JetStream API, so all reading starts here. A consumer is deleted at once if its reader lost
-access during its creation. Deletion can fail during a leader election or a reload. The consumer would then keep
-delivering, so its reader cannot log in until a retry succeeds.
+access during its creation.
 
 Each delivery has its own consumer. One consumer per user would have a single position for all rooms, and changing its
 filters is slow: 57 ms for 1,000 filters.
@@ -13,7 +12,6 @@ import contextlib
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 import nats.errors
@@ -22,25 +20,19 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBuckets
-from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_errors, resolve_future
+from unibus._util.tasks import BackgroundTasks, log_errors, resolve_future
 from unibus.crypto.encoding import dump_json
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model import subjects
 from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering
 from unibus.server.broker.consumers import registry, seek
-from unibus.server.broker.consumers.listing import (
-    consumer_host,
-    is_stalled,
-    list_consumer_names,
-    list_consumers,
-)
-from unibus.server.broker.process.status import fetch_leader
+from unibus.server.broker.consumers.deleter import ConsumerDeleter
+from unibus.server.broker.consumers.listing import consumer_host, is_stalled, list_consumers
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_last_before
-from unibus.server.broker.stream.raftz import META_GROUP, RaftNode, fetch_group
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
 
@@ -66,30 +58,7 @@ CREATE_TIMEOUT = 120.0
 Both outlast any stall that does not end the session. nats-server handles requests concurrently. After a timeout, it
 could answer the deletion with "consumer not found" and then create the consumer, which no revocation would find.
 """
-DELETE_TIMEOUT = 2.0
-"""Seconds that JetStream has to delete a consumer before its user is disconnected instead."""
-_RETRY_INTERVAL = 0.5
-_LEADER_CATCH_UP_SECONDS = 3.0
-"""Seconds after which a newly elected leader knows all consumers."""
 _DELETED_ADVISORY = f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{subjects.STREAM}.>"
-
-
-@dataclass(slots=True)
-class _PendingDeletion:
-    """A closed delivery whose consumer may still exist.
-
-    Attributes:
-        revoked: The reader has lost access, and deleting the consumer failed.
-        leader: The leader that reported "consumer not found".
-        not_found_at: When `leader` first reported that, by the event loop's clock.
-        meta_index: An index of the meta group's log, up to which the log contains the deletion.
-    """
-
-    delivery: registry.Delivery
-    revoked: bool = False
-    leader: str | None = None
-    not_found_at: float = 0.0
-    meta_index: int | None = None
 
 
 class ConsumerManager:
@@ -121,12 +90,10 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._skip_ahead = skip_ahead
-        self._list_peers = list_peers
-        self._deletions: dict[str, _PendingDeletion] = {}
+        self._deleter = ConsumerDeleter(conns, log, identity, list_peers)
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
         """The deliveries that are being opened, and whether `revoke` was called for each meanwhile."""
-        self._retry_task: asyncio.Task[None] | None = None
         self._workers = BackgroundTasks(log_errors(log.error))
         self._in_flight: Counter[str] = Counter()
         self._open_rates = TokenBuckets(OPEN_RATE, OPEN_BURST, _MAX_TRACKED_USERS)
@@ -134,8 +101,6 @@ class ConsumerManager:
         self._seek_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._opening_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         """By user and room. Keeps a reader's retry from starting another scan while its first scan still runs."""
-        self._consumer_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """By token. Keeps a deletion from overtaking the creation, and so from reporting a false success."""
 
     def __len__(self) -> int:
         return len(self._registry)
@@ -148,7 +113,7 @@ class ConsumerManager:
     async def close(self) -> None:
         """Stop opening deliveries."""
         await self._workers.close()
-        await cancel_tasks(self._retry_task)
+        await self._deleter.close()
 
     async def revoke(self, user: str, room: str | None = None) -> None:
         """Close a user's deliveries, or only those of `room`. Failures show in `has_pending_revocation`."""
@@ -159,9 +124,9 @@ class ConsumerManager:
             if delivery.user == user and room in {None, delivery.room}:
                 self._opening[delivery] = True
         # Include deletions in progress for other reasons: if one fails, it keeps delivering to a removed member.
-        closing = (deletion.delivery for deletion in self._deletions.values() if not deletion.revoked)
+        closing = self._deleter.list_unrevoked()
         deliveries += [delivery for delivery in closing if delivery.user == user and room in {None, delivery.room}]
-        await asyncio.gather(*(self._delete(delivery, revoked=True) for delivery in deliveries))
+        await asyncio.gather(*(self._deleter.delete(delivery, revoked=True) for delivery in deliveries))
 
     async def hide_frames(self, room: str, end: int) -> None:
         """Prepare a purge: deliver no more frames of `room` up to the sequence `end`.
@@ -176,10 +141,8 @@ class ConsumerManager:
         for delivery in await self._find_deliveries_to_close(room, end):
             if delivery in self._registry:
                 self._registry.remove(delivery.token)
-                await self._delete(delivery, revoked=False)
-        for deletion in list(self._deletions.values()):
-            if deletion.delivery.room == room and deletion.delivery.token in self._deletions:
-                await self._delete_and_confirm(deletion)
+                await self._deleter.delete(delivery, revoked=False)
+        await self._deleter.finish_room(room)
 
     def hidden_until(self, room: str) -> int:
         """Return the last sequence of `room` that `hide_frames` has hidden, or 0."""
@@ -214,7 +177,7 @@ class ConsumerManager:
 
     def list_pending_revocations(self) -> set[str]:
         """Return the users who have a revoked delivery that may still be active."""
-        return {deletion.delivery.user for deletion in self._deletions.values() if deletion.revoked}
+        return self._deleter.list_revoked_users()
 
     def on_deleted(self, token: str) -> None:
         """Handle JetStream's report that the consumer `token` was deleted.
@@ -223,8 +186,7 @@ class ConsumerManager:
         older consumer of the same name, and the newer consumer would otherwise keep delivering untracked.
         """
         if (delivery := self._registry.remove(token)) is not None:
-            self._deletions.setdefault(token, _PendingDeletion(delivery))
-            self._schedule_retry()
+            self._deleter.delete_later(delivery)
 
     async def request(self, user: str, body: bytes, reply: ReplyCallback) -> None:
         """Start handling the request of `user` for a delivery. The response is passed to `reply` when it is ready."""
@@ -262,7 +224,7 @@ class ConsumerManager:
         """Close a replaced delivery, which would otherwise count towards the user's limit until it expires."""
         previous = self._registry.remove_owned(user, token)
         if previous is not None:
-            await self._delete(previous, revoked=False)
+            await self._deleter.delete(previous, revoked=False)
 
     async def _open(self, request: registry.DeliveryRequest) -> dict[str, object]:
         delivery = request.delivery
@@ -277,7 +239,7 @@ class ConsumerManager:
             self._registry.remove(delivery.token)
             # Any error but a broker failure may mean that the reader has lost access.
             revoked = self._opening[delivery] or not isinstance(error, BrokerUnavailableError)
-            await self._delete(delivery, revoked=revoked)
+            await self._deleter.delete(delivery, revoked=revoked)
             raise
         finally:
             del self._opening[delivery]
@@ -299,7 +261,7 @@ class ConsumerManager:
         start = await self._skip_ahead(delivery.room, numbering.sequence(after), state)
 
         # 2. Create the consumer.
-        async with self._consumer_locks.setdefault(delivery.token, asyncio.Lock()):
+        async with self._deleter.creating(delivery):
             self._check_open(delivery)  # a consumer starts delivering at once
             after_sequence = max(start, self.hidden_until(delivery.room))
             info = await self._create_consumer(delivery, after_sequence)
@@ -395,86 +357,6 @@ class ConsumerManager:
     async def _authorize(self, delivery: registry.Delivery) -> int:
         """Return the sequence of the room's last record, or 0 if the auth mode does not consult its log."""
         return await self._policy.require_read(delivery.user, delivery.room) if self._mode is BusAuth.ENFORCE else 0
-
-    async def _delete(self, delivery: registry.Delivery, *, revoked: bool) -> None:
-        deletion = self._deletions.setdefault(delivery.token, _PendingDeletion(delivery))
-        deletion.leader = None  # an earlier "not found" may concern an older consumer of this name
-        try:
-            await self._delete_and_confirm(deletion)
-        except BrokerUnavailableError as error:
-            deletion.revoked |= revoked
-            self._log.warning("cannot delete consumer yet", user=delivery.user, reason=error.message)
-        finally:
-            if delivery.token in self._deletions:
-                self._schedule_retry()
-
-    def _schedule_retry(self) -> None:
-        if self._retry_task is None or self._retry_task.done():
-            self._retry_task = asyncio.create_task(self._retry_deletions(), name="consumer deletion retry")
-
-    async def _retry_deletions(self) -> None:
-        while self._deletions and not self._conns.lost.done():
-            for token in tuple(self._deletions):
-                with contextlib.suppress(BrokerUnavailableError):
-                    if (deletion := self._deletions.get(token)) is not None:
-                        await self._delete_and_confirm(deletion)
-            if self._identity is not None:
-                with contextlib.suppress(BrokerUnavailableError):
-                    await self._forget_unlisted(self._identity)
-            await asyncio.sleep(_RETRY_INTERVAL)
-
-    async def _delete_and_confirm(self, deletion: _PendingDeletion) -> None:
-        """Delete the consumer, and fail unless it is certainly gone.
-
-        In a cluster, "consumer not found" proves nothing. That response also comes from a leaderless nats-server that
-        does not host the consumer, from a new leader that has not caught up, and from a leader that proposed the
-        deletion without a quorum.
-        """
-        identity = self._identity
-        token = deletion.delivery.token
-        leader = await fetch_leader(self._conns, identity.node) if identity else None
-        if identity is not None and deletion.revoked:
-            # Stop waiting for a slow creation, because the removed reader could subscribe through another node.
-            self._consumer_locks.pop(token, None)
-        deleted = await self._delete_consumer(token)
-        if not deleted and identity is not None:
-            if deletion.leader != leader:
-                deletion.leader = leader
-                deletion.meta_index = None
-                deletion.not_found_at = asyncio.get_running_loop().time()
-            raise BrokerUnavailableError("the cluster leader did not find the consumer; deletion is unconfirmed")
-        self._deletions.pop(token, None)
-
-    async def _delete_consumer(self, token: str) -> bool:
-        """Wait for a creation in progress, delete the consumer, and return whether JetStream found it."""
-        try:
-            async with asyncio.timeout(DELETE_TIMEOUT), self._consumer_locks.setdefault(token, asyncio.Lock()):
-                return await self._conns.js.delete_consumer(subjects.STREAM, token)
-        except TimeoutError:
-            raise BrokerUnavailableError(f"JetStream did not delete the consumer within {DELETE_TIMEOUT:g} s") from None
-
-    async def _forget_unlisted(self, identity: NodeIdentity) -> None:
-        """Treat consumers as deleted once a stable leader has neither found nor listed them for a while."""
-        cutoff = asyncio.get_running_loop().time() - _LEADER_CATCH_UP_SECONDS
-        if not any(
-            deletion.leader is not None and deletion.not_found_at <= cutoff for deletion in self._deletions.values()
-        ):
-            return
-        leader = await fetch_leader(self._conns, identity.node)
-        names = await list_consumer_names(self._conns)
-        nodes: dict[str, RaftNode] = {}
-        if self._conns.scan_deadlines.is_postponed:
-            # The leader forgets a consumer at once, but a node that is reading may delete it only after the read.
-            nodes = await fetch_group(self._conns, [identity.node, *self._list_peers()], META_GROUP)
-        if await fetch_leader(self._conns, identity.node) != leader:
-            return
-        for token, deletion in tuple(self._deletions.items()):
-            if deletion.leader != leader or deletion.not_found_at > cutoff or token in names:
-                continue
-            if deletion.meta_index is None:  # fixed once, so that later requests cannot prolong the wait
-                deletion.meta_index = max((node.committed for node in nodes.values()), default=0)
-            if all(node.applied >= deletion.meta_index for node in nodes.values()):
-                del self._deletions[token]
 
     async def _on_advisory(self, message: Msg) -> None:
         self.on_deleted(message.subject.rpartition(".")[2])

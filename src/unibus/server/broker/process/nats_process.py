@@ -17,7 +17,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import BrokerUnavailableError, describe_os_error
 from unibus._machine.server_layout import RECOVERY_TIMEOUT
 from unibus._util.rate_limit import address_key
-from unibus.server.broker.process import launch
+from unibus.server.broker.process import launch, memory
 from unibus.server.broker.process.listeners import is_listening
 from unibus.server.broker.process.route_log import RouteLog
 from unibus.server.services.limits.log_throttle import LogThrottle
@@ -31,21 +31,11 @@ _PROGRESS_INTERVAL = 30.0
 IDLE_RECOVERY_TIMEOUT = 3600.0
 """Seconds for which a starting nats-server may read nothing."""
 _MIN_PROGRESS_BYTES = 2**20
-_MIN_MEMORY_LIMIT = 256 * 2**20
 _MAX_LINE_BYTES = 8192
 _MAX_LOGGED_LENGTH = 500
 """Characters of a warning or error from nats-server that the daemon logs."""
 _THROTTLE_PREFIX_LENGTH = 40
 """Lines that agree in this many leading characters, ignoring digits, share a rate limit."""
-
-
-def _soft_memory_limit() -> int:
-    """Return the bytes above which nats-server collects garbage early: a third of the machine's memory.
-
-    Only the garbage collector or ten idle seconds free a block that nats-server has read. Without a limit, a member who
-    looks up frames in many blocks can fill the memory.
-    """
-    return max(_MIN_MEMORY_LIMIT, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 3)
 
 
 class NatsProcess:
@@ -91,7 +81,7 @@ class NatsProcess:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.DEVNULL,
                 stderr=asyncio.subprocess.PIPE,
-                env={"GOMEMLIMIT": str(_soft_memory_limit())},
+                env={"GOMEMLIMIT": str(memory.find_soft_limit())},
                 pass_fds=descriptors,
                 start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops nats-server
             )

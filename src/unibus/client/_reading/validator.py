@@ -204,7 +204,8 @@ class FrameValidator:
         """Check that the frame is not a replay, and add its counter to the replay window."""
         if content.sent_at / 1000 < self._min_sent_at:
             raise FrameReplayedError(
-                f"a frame from {handle} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
+                f"a frame from {handle} was delivered as new but sent long ago: it is a replay, it arrived too late,"
+                " or a clock is wrong"
             )
         if sequence:
             self._replay_state.check(envelope, content.sent_at, sequence, self._live_after(content.sent_at))

@@ -9,7 +9,8 @@ To detect that, each room records:
    sequence, and before all later frames of its session.
 2. For each sender, a *floor*: the latest timestamp and highest sequence of the sessions that were evicted from (1). A
    frame of an unknown session that was sent before the floor but is stored after it is a replay. An evicted session
-   can return to (1) without its earlier frames, so the floor still covers those frames.
+   can return to (1) without its earlier frames, so the floor still covers those frames. The floor also rejects an
+   honest frame that arrives late, so a sender's recent sessions are not evicted.
 3. Which log heads, and therefore removals, were known from which sequence on (see `FrameValidator`).
 4. The latest range that was read without gaps, so a resuming reader knows the next counters (see `frame_order`).
 
@@ -18,7 +19,7 @@ alone, rejects every frame that was delivered before it started.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from math import inf
@@ -32,7 +33,14 @@ from unibus.errors import InvalidInputError
 
 SESSIONS_PER_SENDER = 4  # each process of a device has its own session
 MIN_CAPACITY = 256  # sessions in a room with few senders
-MAX_CAPACITY = 2048  # sessions in any room: enough for `MAX_ROOM_MEMBERS`, and a bound if a member keeps adding devices
+MAX_CAPACITY = 2048  # sessions of any age in any room: enough for `MAX_ROOM_MEMBERS`
+RECENT_MINUTES = 4
+"""A session is recent if it is dated in one of the last clock minutes in which its sender sent something.
+
+Idle minutes do not count, so an outage ages nothing. With a new session each minute, this is `SESSIONS_PER_SENDER`.
+"""
+MAX_RECENT_SESSIONS = 64  # per sender, kept even if they exceed the sender's share of the capacity
+MAX_ROOM_SESSIONS = 512 * MAX_RECENT_SESSIONS  # a bound if a member keeps adding devices
 COUNTER_WINDOW = 64  # counters tracked individually per session
 MAX_SAVED_SEQUENCES = 64  # per sender
 MAX_HEAD_ENTRIES = 64
@@ -113,6 +121,7 @@ class ReplayState:
         self._heads: list[tuple[int, int, int]] = []
         self._sessions: dict[str, dict[bytes, SessionWindow]] = {}  # by sender and session
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
+        self._limits = (inf, inf)  # the share and the ceiling of each sender's sessions at the last eviction
         self._unknown: dict[object, object] = {}  # JSON fields that a newer unibus has saved
 
     def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
@@ -142,8 +151,8 @@ class ReplayState:
                 return
         if sent_at <= floor and effective_sequence > max_sequence:
             raise FrameReplayedError(
-                f"a frame from {sender[:12]}… predates frames that were already delivered: it is a replay, or the"
-                " sender's clock went back"
+                f"a frame from {sender[:12]}… predates frames that were already delivered: it is a replay, it arrived"
+                " too late, or the sender's clock went back"
             )
 
     def record(self, envelope: Envelope, content: FrameContent, sequence: int) -> None:
@@ -153,7 +162,7 @@ class ReplayState:
         update = SessionWindow(counter, sequence, content.sent_at, 1, {counter: sequence})
         self._add(envelope.device.nkey, envelope.session, update)
         if is_new_session:
-            self._evict()
+            self._evict([envelope.device.nkey])
         self.record_heads(sequence, content.room_head.sequence, content.directory_head.sequence)
         self.last_sequence = max(self.last_sequence, sequence)
 
@@ -217,7 +226,7 @@ class ReplayState:
         for sender, windows in other._sessions.items():  # noqa: SLF001 - same class
             for session, window in windows.items():
                 self._add(sender, session, window)
-        self._evict()
+        self._evict(self._sessions)
         for heads in other._heads:  # noqa: SLF001 - same class
             self.record_heads(*heads)
         self.last_sequence = max(self.last_sequence, other.last_sequence)
@@ -267,27 +276,53 @@ class ReplayState:
         if window != update:  # most merged sessions were written by this process
             window.merge(update)
 
-    def _evict(self) -> None:
-        """Evict the sessions that exceed the capacity, from the senders with the most, like `PerSenderLRU`."""
-        capacity = min(max(MIN_CAPACITY, SESSIONS_PER_SENDER * len(self._sessions)), MAX_CAPACITY)
-        while (excess := sum(map(len, self._sessions.values())) - capacity) > 0:
-            max_count = max(map(len, self._sessions.values()))
-            # Pick the oldest by timestamp, because rereading history and merging also touch old sessions.
-            candidates = [
-                min((window.sent_at, window.sequence, sender, session) for session, window in windows.items())
-                for sender, windows in self._sessions.items()
-                if len(windows) == max_count
-            ]
-            for sent_at, sequence, sender, session in sorted(candidates)[:excess]:
+    def _evict(self, grown_senders: Iterable[str]) -> None:
+        """Evict the sessions that are neither recent nor within their sender's share of the capacity."""
+        counts = sorted(map(len, self._sessions.values()))
+        capacity = min(max(MIN_CAPACITY, SESSIONS_PER_SENDER * len(counts)), MAX_CAPACITY)
+        share = _compute_fair_share(counts, capacity)
+        ceiling = _compute_fair_share(counts, MAX_ROOM_SESSIONS)
+        # A fleet can start a session with every frame, so visit all senders only if the limits have changed.
+        senders = grown_senders if (share, ceiling) == self._limits else self._sessions
+        self._limits = (share, ceiling)
+        for sender in senders:
+            windows = self._sessions[sender]
+            if len(windows) <= min(share, ceiling):
+                continue
+            # Order by timestamp, because rereading history and merging also touch old sessions.
+            newest_first = sorted(
+                ((window.sent_at, window.sequence, session) for session, window in windows.items()), reverse=True
+            )
+            recent = _count_recent([sent_at for sent_at, _, _ in newest_first[:MAX_RECENT_SESSIONS]])
+            kept = int(min(max(share, recent), ceiling))
+            for sent_at, sequence, session in newest_first[kept:]:
                 self.raise_floor(sender, sent_at, sequence)
-                del self._sessions[sender][session]
-                if not self._sessions[sender]:
-                    del self._sessions[sender]
+                del windows[session]
 
     def raise_floor(self, sender: str, sent_at: int, sequence: int) -> None:
         """Advance the replay floor of `sender`, which covers the sessions that are no longer tracked."""
         floor, max_sequence = self._floors.get(sender, _NO_FLOOR)
         self._floors[sender] = (max(floor, sent_at), max(max_sequence, sequence))
+
+
+def _compute_fair_share(counts: Sequence[int], capacity: int) -> float:
+    """Return the highest limit for each of the ascending `counts` that keeps their sum within `capacity`.
+
+    The limit is at least 1, and infinite if the counts fit as they are.
+    """
+    for index, count in enumerate(counts):
+        share = capacity // (len(counts) - index)
+        if count > share:
+            return max(share, 1)
+        capacity -= count
+    return inf
+
+
+def _count_recent(timestamps: Sequence[int]) -> int:
+    """Count the timestamps, in Unix milliseconds, that fall into the last `RECENT_MINUTES` minutes that have any."""
+    minutes = [timestamp // 60_000 for timestamp in timestamps]
+    recent_minutes = sorted(set(minutes))[-RECENT_MINUTES:]
+    return sum(minute in recent_minutes for minute in minutes)
 
 
 def load_replay_state(data: object) -> ReplayState:
@@ -313,7 +348,7 @@ def load_replay_state(data: object) -> ReplayState:
             for sender, fields in sessions.items():
                 for session, window in map(_parse_session, _parse_list(fields)):
                     state._add(sender, session, window)  # noqa: SLF001 - same module
-            state._evict()  # noqa: SLF001 - same module
+            state._evict(state._sessions)  # noqa: SLF001 - same module
             return state
         case _:
             raise InvalidInputError("malformed replay state")

@@ -13,6 +13,7 @@ from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
 from unibus import Client, Room
 from unibus._errors import FrameReplayedError
+from unibus.client._state import replay_state
 from unibus.client.messages import Position, StartPosition
 from unibus.server.daemon.node import Node
 
@@ -113,3 +114,19 @@ async def test_replay_is_detected_when_reading_from_now(
             await ada.room.send("good morning")
         assert set(second.texts) == {"good morning"}
     assert {type(rejection.error) for rejection in second.rejected} <= {FrameReplayedError}
+
+
+async def test_concurrent_programs_are_not_taken_for_replays(
+    scenario: tuple[BusEndpoint, FrameInjector], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The frames of 16 programs of one machine are stored in the reverse order of their timestamps."""
+    monkeypatch.setattr(replay_state, "MIN_CAPACITY", 0)  # a device's share is then the same as in a fleet
+    endpoint, ada = scenario
+    frames = [await ada.seal(f"report {number}") for number in range(16)]
+    for frame in reversed(frames):
+        await ada.store(frame)
+    replay_sequence = await ada.store(frames[0])
+    await ada.room.send("end")
+    async with run_bob(endpoint, tmp_path / "state.json", "start") as (_, reader):
+        assert await reader.wait_for(17) == [*(f"report {number}" for number in reversed(range(16))), "end"]
+    assert [rejection.sequence for rejection in reader.rejected] == [replay_sequence]

@@ -13,12 +13,14 @@ from tests.support.builders import device
 from tests.support.hypothesis_examples import count_examples
 from tests.support.work import count_lines
 from unibus._errors import FrameReplayedError
+from unibus.client._state import replay_state
 from unibus.client._state.replay_state import (
     COUNTER_WINDOW,
-    MAX_CAPACITY,
     MAX_HEAD_ENTRIES,
+    MAX_RECENT_SESSIONS,
     MAX_SAVED_SEQUENCES,
     MIN_CAPACITY,
+    RECENT_MINUTES,
     SESSIONS_PER_SENDER,
     ReplayState,
     load_replay_state,
@@ -27,6 +29,8 @@ from unibus.crypto.frames import Envelope, FrameContent
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import MAX_ROOM_MEMBERS
+
+MINUTE = 60_000  # in a frame's timestamp
 
 
 @dataclass(frozen=True)
@@ -253,13 +257,101 @@ def test_loading_and_merging_keep_sessions_that_fit() -> None:
     assert merged.dump() == state.dump()
 
 
-def test_device_flood_is_bounded_and_allows_no_replay() -> None:
+def count_sessions(state: ReplayState) -> dict[str, int]:
+    """Return the number of saved sessions, by device."""
+    return {sender: len(sessions) for sender, sessions in json.loads(json.dumps(state.dump()))["sessions"].items()}
+
+
+def deliver(state: ReplayState, sender: str, session: int, sent_at: int, counter: int = 0) -> None:
+    """Check and record a frame with any timestamp, as the newest in the stream."""
+    envelope = Envelope(1, device(sender), session.to_bytes(16, "big"), counter)
+    state.check(envelope, sent_at, state.last_sequence + 1, None)
+    state.record(envelope, FrameContent(sent_at, EMPTY_HEAD, EMPTY_HEAD, (b"",)), state.last_sequence + 1)
+
+
+@pytest.mark.parametrize(("devices", "kept"), [(25, 8), (210, 1)])
+def test_device_flood_is_bounded_and_allows_no_replay(monkeypatch: pytest.MonkeyPatch, devices: int, kept: int) -> None:
+    monkeypatch.setattr(replay_state, "MAX_ROOM_SESSIONS", 200)
     state = ReplayState()
-    stream = build_fleet_stream(MAX_CAPACITY + 10, 1)
-    stream.append(StoredFrame("machine-0", 0, 1, len(stream) + 1))
-    read(state, stream)
-    assert len(json.loads(json.dumps(state.dump()))["sessions"]) == MAX_CAPACITY
-    assert_replays_rejected(round_trip(state), stream)
+    frames = list(product(range(devices), range(10)))
+    for number, session in frames:
+        deliver(state, f"device-{number}", session, sent_at=session)
+    assert list(count_sessions(state).values()) == [kept] * devices
+    state = round_trip(state)
+    for number, session in frames:
+        with pytest.raises(FrameReplayedError):
+            deliver(state, f"device-{number}", session, sent_at=session)
+
+
+def run_cron_jobs(state: ReplayState, machines: int, minutes: int) -> None:
+    """Let each machine report once a minute, from a new process."""
+    for minute, machine in product(range(minutes), range(machines)):
+        deliver(state, f"machine-{machine}", minute, minute * MINUTE)
+
+
+def test_fleet_that_reports_each_minute_keeps_only_its_share() -> None:
+    state = ReplayState()
+    run_cron_jobs(state, machines=100, minutes=9)
+    assert set(count_sessions(state).values()) == {SESSIONS_PER_SENDER}
+
+
+@pytest.mark.parametrize("outage_minutes", [0, 600])
+def test_concurrent_programs_of_one_machine_may_arrive_in_any_order(outage_minutes: int) -> None:
+    state = ReplayState()
+    run_cron_jobs(state, machines=64, minutes=9)
+    deliver(state, "machine-0", 99, (10 + outage_minutes) * MINUTE)
+    for program in reversed(range(16)):
+        deliver(state, "machine-0", 100 + program, 9 * MINUTE + program)
+        state = round_trip(state)
+
+
+def test_rejection_by_the_floor_names_lateness() -> None:
+    state = ReplayState()
+    run_cron_jobs(state, machines=64, minutes=9)
+    with pytest.raises(FrameReplayedError, match="arrived too late"):
+        deliver(state, "machine-0", 99, 4 * MINUTE)
+
+
+@settings(max_examples=count_examples(200), deadline=None)
+@given(
+    frames=st.lists(
+        st.tuples(st.sampled_from(["ada", "bob"]), st.integers(0, 15), st.integers(0, 7 * MINUTE), st.booleans()),
+        min_size=20,
+    ),
+    max_recent=st.sampled_from([5, MAX_RECENT_SESSIONS]),
+)
+def test_late_frame_is_accepted_within_the_guarantee_and_never_twice(
+    frames: list[tuple[str, int, int, bool]], max_recent: int
+) -> None:
+    """Two processes share a state file. Each device's share is one session, so only its recent sessions protect it."""
+    state = ReplayState()
+    delivered: list[tuple[str, int, int, int]] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(replay_state, "MAX_CAPACITY", 1)
+        patch.setattr(replay_state, "MAX_RECENT_SESSIONS", max_recent)
+        for sender, session, sent_at, in_other_process in frames:
+            counter = sum(frame[:2] == (sender, session) for frame in delivered)
+            later = [frame for frame in delivered if frame[0] == sender and frame[2] >= sent_at]
+            later_sessions = {frame[1] for frame in later}
+            later_minutes = {frame[2] // MINUTE for frame in later}
+            process = round_trip(state) if in_other_process else state
+            try:
+                deliver(process, sender, session, sent_at, counter)
+            except FrameReplayedError:
+                assert len(later_sessions) > max_recent or len(later_minutes) > RECENT_MINUTES
+                continue
+            state.merge(round_trip(process))
+            delivered.append((sender, session, sent_at, counter))
+            for frame in delivered:
+                with pytest.raises(FrameReplayedError):
+                    deliver(state, *frame)
+
+
+def test_new_session_does_not_cost_a_visit_to_every_session() -> None:
+    state = ReplayState()
+    for session, machine in product(range(MAX_RECENT_SESSIONS), range(100)):
+        deliver(state, f"machine-{machine}", session, sent_at=session)
+    assert count_lines(lambda: deliver(state, "machine-0", 999, sent_at=999)) < 100 * MAX_RECENT_SESSIONS / 4
 
 
 def test_returning_session_rejects_its_forgotten_frames() -> None:
@@ -300,7 +392,7 @@ def test_eviction_allows_honest_frames_and_no_replay(turns: list[tuple[str, int]
     state = ReplayState()
     delivered: list[StoredFrame] = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("unibus.client._state.replay_state.MAX_CAPACITY", data.draw(st.integers(1, 6), label="capacity"))
+        patch.setattr(replay_state, "MAX_ROOM_SESSIONS", data.draw(st.integers(1, 6), label="capacity"))
         for _ in range(4):
             run = round_trip(state) if data.draw(st.booleans(), label="knows earlier runs") else ReplayState()
             start, end = sorted(data.draw(st.tuples(*[st.integers(0, len(stream))] * 2), label="from and to"))

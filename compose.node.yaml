@@ -5,8 +5,8 @@ services:
     command: [unibus-membershipd]
     restart: unless-stopped
     ports:
+      # Clients use WebSocket on this port. Do not publish 4250: in Docker, a revoked client could keep its socket there.
       - "8470:8470"
-      - "4250:4250" # optional: without it, clients use WebSocket on the HTTP port
     volumes:
       - data:/data
     read_only: true

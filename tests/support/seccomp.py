@@ -10,6 +10,7 @@ _LOAD, _EQUAL, _RETURN = 0x20, 0x15, 0x06  # BPF opcodes; an instruction is opco
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000
 _LINK = {"x86_64": (86, 265), "aarch64": (37, 37)}  # link(2) and linkat(2)
 _SET_ID = {"x86_64": (105, 106), "aarch64": (146, 144)}  # setuid(2) and setgid(2)
+_PIDFD_GETFD = 438
 
 
 def forbid_links() -> None:
@@ -20,6 +21,11 @@ def forbid_links() -> None:
 def forbid_setuid() -> None:
     """Forbid setting the user and group ids, as `SystemCallFilter=~@privileged` does in the systemd units."""
     _forbid(*_SET_ID[platform.machine()])
+
+
+def forbid_copying_descriptors() -> None:
+    """Forbid pidfd_getfd(2), as Docker's default filter does."""
+    _forbid(_PIDFD_GETFD, _PIDFD_GETFD)
 
 
 def _forbid(first_call: int, second_call: int) -> None:

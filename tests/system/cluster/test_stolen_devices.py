@@ -1,5 +1,9 @@
 """A device's revocation on one node takes effect on the others, and a thief cannot use them to starve a recovery."""
 
+import asyncio
+import socket
+from contextlib import ExitStack
+
 import pytest
 from nats.aio.client import Client as NatsClient
 from nats.errors import Error as NatsError
@@ -8,6 +12,7 @@ from tests.support.captured_requests import CapturedRequest, tls_session
 from tests.support.clients import tail
 from tests.support.cluster import Cluster
 from tests.support.devices import race_recovery, stage_theft
+from tests.support.held_socket import build_backlog, is_open, log_in, wait_reset
 from tests.support.internals import context_of, directory_of
 from tests.support.removals import race_removal
 from unibus import Client, connect
@@ -15,6 +20,7 @@ from unibus._errors import http_status
 from unibus.admin import new_recovery_code
 from unibus.crypto.recovery import recovery_identity
 from unibus.errors import UnknownUserError
+from unibus.model.subjects import room_signals
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -65,6 +71,28 @@ async def test_revocation_is_effective_on_every_node(shared_cluster: Cluster, fi
         assert isinstance(await stolen.wait_error(), UnknownUserError)
         assert stolen.texts == ["before"]
         assert [message.text for message in await theft.owner_room.history()] == ["before", "after"]
+
+
+async def test_revoked_device_keeps_no_socket_on_any_node(shared_cluster: Cluster) -> None:
+    cluster = shared_cluster
+    async with (
+        cluster.connect_as("ada", "n3") as ada,
+        stage_theft(ada, cluster["n1"].url, cluster["n2"].url, first=False, ca=cluster.ca) as theft,
+    ):
+        user = theft.thief.user_id
+        login = context_of(theft.thief).identity.nats_login(cluster.bus_id, user)
+        backlog = build_backlog(room_signals(theft.thief_room.id, user, user))
+        with ExitStack() as stack:
+            sockets = []
+            for node in cluster.nodes:
+                connection = socket.create_connection(("127.0.0.1", node.spec.nats_port))
+                sockets.append(stack.enter_context(await asyncio.to_thread(log_in, connection, login, tls=True)))
+                await asyncio.to_thread(sockets[-1].sendall, backlog)
+            await theft.owner_room.send("gives the backlogs the time to build up")
+            assert all(map(is_open, sockets))
+            await theft.revoke()
+            for connection in sockets:
+                await asyncio.to_thread(wait_reset, connection)
 
 
 async def test_thief_cannot_starve_a_recovery_through_other_nodes(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import held_socket
 from tests.support.polling import wait_until
 from tests.system.deploy.checkout import CLUSTER, Operator
 from tests.system.deploy.hosts import HostAddresses, Hosts
@@ -156,6 +157,12 @@ def test_daemon_is_sandboxed(operator: Operator) -> None:
         assert "/srv/left: Read-only file system" in output
         assert "/root': Permission denied" in output
         assert "tty1" not in output
+
+
+def test_every_node_closes_leftover_sockets(operator: Operator) -> None:
+    for name in NAMES:
+        attack = held_socket.build_command(".venv/bin/python", ADDRESSES[name].public, "tls")
+        operator.run_ok(f"UNIBUS_URL={url(name)} UNIBUS_CA=deploy/tls/ca.crt {attack}")
 
 
 def test_killed_processes_are_restarted(operator: Operator) -> None:

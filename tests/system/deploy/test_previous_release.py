@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import held_socket
 from tests.support.polling import wait_until
 from tests.support.push_service import PushService, Subscriber, run_push_service
 from tests.system.compat.releases import PREVIOUS
@@ -161,6 +162,13 @@ def upgrade_with_old_program(home: Household) -> None:
     home.run("service upgrade first/*.whl")
     home.program = NEW
     home.check("upgraded-again")
+    check_closes_leftover_sockets(home)
+
+
+def check_closes_leftover_sockets(home: Household) -> None:
+    """The node's unit must have gained the permission, which 0.6 lacks."""
+    attack = held_socket.build_command(".local/share/unibus/current/bin/python", "127.0.0.1")
+    home.server.as_alice(f"cd && {attack}")
 
 
 def change_settings(home: Household) -> None:
@@ -215,6 +223,7 @@ def check_settings(home: Household) -> None:
 def move_to_one_address(home: Household) -> None:
     home.run("service install server")
     home.check("moved")
+    check_closes_leftover_sockets(home)
     assert home.publish(home.tokens[0], "bare-address", f"{CHAT}/ops") == "200"
     home.wait_for_push("pixel", "bare-address")
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import held_socket
 from tests.support.paths import ROOT
 from tests.support.polling import wait_until
 from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager
@@ -492,6 +493,9 @@ def dial(path):
     with socket.socket(socket.AF_UNIX) as to:
         to.connect(path)
 
+def copy_descriptor(pid):
+    return call("syscall", 438, os.pidfd_open(pid), 0, 0)  # pidfd_getfd
+
 def call(name, *arguments):
     libc = ctypes.CDLL(None, use_errno=True)
     if getattr(libc, name)(*arguments) < 0:
@@ -509,6 +513,7 @@ found = {
     "connect to dbus": outcome(lambda: dial(runtime + "/bus")),
     "make namespaces": call("unshare", 0x10000000),
     "trace a process": call("ptrace", 16, os.getppid(), 0, 0),
+    "copy another process's descriptor": copy_descriptor(os.getppid()),
     "escape through another process": sorted({
         outcome(lambda p=p: os.listdir(f"/proc/{p}/root")) for p in os.listdir("/proc")
         if p.isdigit() and os.stat(f"/proc/{p}").st_uid == os.getuid() and int(p) not in {os.getpid(), MAIN}
@@ -541,12 +546,20 @@ def test_sandbox_confines_compromised_daemon(host: ServiceHost) -> None:
         "connect to dbus": not_found,
         "make namespaces": denied,
         "trace a process": denied,
+        "copy another process's descriptor": denied,
         "escape through another process": ["Permission denied"],
         "write to the data directory": "done",
     }
     main = f"/proc/{host.daemon_pid}/status"
     status = dict(line.split(":\t", 1) for line in host.manager.run_as_root("cat", main).stdout.splitlines())
     assert (status["NoNewPrivs"], status["Seccomp"], status["CapBnd"]) == ("1", "2", "0" * 16)
+
+
+def test_sandboxed_node_closes_leftover_sockets(host: ServiceHost) -> None:
+    host.write_settings("UNIBUS_NATS_BIND=[::]:4250")
+    host.shell(advice(host.install(), " init ").replace("YOUR-HANDLE", "ada"))
+    for address in ("127.0.0.1", "::1"):
+        host.shell(held_socket.build_command("python", address))
 
 
 def test_web_interface_unit(host: ServiceHost) -> None:

@@ -15,8 +15,11 @@ from unibus.ops.systemd.units import Service, backup_script, render_units
 
 DEPLOY = ROOT / "deploy"
 UNIT = "unibus-membershipd.service"
-MAX_EXPOSURE, MAX_SANDBOXED_EXPOSURE = 64, 18
-"""Limits for `systemd-analyze security`, in tenths: 0 is fully locked down, 100 is unrestricted."""
+MAX_EXPOSURE, MAX_SANDBOXED_EXPOSURE = 64, 20
+"""Limits for `systemd-analyze security`, in tenths: 0 is fully locked down, 100 is unrestricted.
+
+The permission for pidfd_getfd accounts for two tenths.
+"""
 
 
 @pytest.fixture
@@ -116,6 +119,7 @@ def test_generated_units_are_valid_and_hardened(analyze: list[str], tmp_path: Pa
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     assert run(*analyze, "verify", *(tmp_path / name for name in files)) == (0, "")
+    assert ("pidfd_getfd" in files[service.unit]) == (service.kind == "server")
     if service.kind != "bot":
         limit = f"--threshold={MAX_EXPOSURE}"
         status, output = run(*analyze, "security", "--offline=true", limit, tmp_path / service.unit)

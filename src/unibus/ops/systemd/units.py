@@ -72,6 +72,7 @@ KINDS = {
             "TimeoutStopSec=120",
             "OOMPolicy=continue",
             "Environment=UNIBUS_TRUSTED_PROXY=127.0.0.1",
+            "SystemCallFilter=pidfd_getfd",  # as in the node's unit; the hardening adds the other calls
             *WATCHDOG,
         ),
         _PORTS.proxy,

@@ -23,6 +23,9 @@ from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
+RELAY_CLOSE_DELAY = 1.0
+"""Seconds in which a relay can still pass on the error with which nats-server has disconnected its client."""
+
 
 class MemberConnections:
     """The members' connections to one node, and their traffic.
@@ -52,6 +55,8 @@ class MemberConnections:
         self._locked_out_until: dict[str, float] = {}
         self.registry = ConnectionRegistry()
         self.traffic = TrafficLimiter()
+        self.may_have_leftovers = asyncio.Event()
+        """Set by each disconnect, after which nats-server may keep the socket."""
 
     async def watch(self, ingest_login: str) -> None:
         """Subscribe to the connect and disconnect events of the members' account.
@@ -117,10 +122,13 @@ class MemberConnections:
 
     async def _kick(self, cids: Sequence[int]) -> None:
         await self._conns.kick(self._server_id, cids)
-        # nats-server keeps reading from a kicked connection for as long as a write to that connection blocks.
         for cid in cids:
-            if abort := self.registry.relay_aborts.get(cid):
-                abort()
+            self._abort_relay(cid)
+
+    def _abort_relay(self, cid: int) -> None:
+        # nats-server keeps reading from a disconnected client for as long as a write to that client blocks.
+        if abort := self.registry.relay_aborts.get(cid):
+            abort()
 
     async def _on_connection_event(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
@@ -149,6 +157,8 @@ class MemberConnections:
         self.traffic.record_closed_output(user, output_bytes, now)
         self.registry.remove(cid)
         self._disconnected.set()
+        self.may_have_leftovers.set()
+        asyncio.get_running_loop().call_later(RELAY_CLOSE_DELAY, self._abort_relay, cid)
 
     async def _on_connect(self, cid: int) -> None:
         """Mark a connection as open, and close it if it is unknown or was revoked during its login."""

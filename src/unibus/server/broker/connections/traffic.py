@@ -14,7 +14,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBucket
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.process.config import MAX_PENDING
-from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
+from unibus.server.broker.process.connz import PAGE_SIZE, ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
 
 MESSAGE_RATE = 1_500
@@ -26,11 +26,6 @@ BYTE_BURST = 5 * BYTE_RATE
 BAN_SECONDS = 10.0
 """Seconds for which a user who sent too much is banned."""
 POLL_INTERVAL = 1.0
-_PAGE_SIZE = 128
-"""Connections per CONNZ page.
-
-Members choose their connection names, so a page can reach 13 MB. A page must fit the system connection's buffer.
-"""
 _MAX_ACTIVITY_LAG = timedelta(seconds=10)
 """How far a connection's `last_activity` may lag behind its counters."""
 MAX_USER_MEMORY = 512 << 20
@@ -52,8 +47,8 @@ _SLOW_CONSUMER_BYTES = 1 << 20
 CLOSING_SECONDS = 120.0
 """Seconds for which nats-server keeps a closed connection's output if a write blocks; see `TLS_WRITE_DEADLINE`.
 
-nats-server no longer lists such a connection. Most closed connections have no output left, so their output is counted
-only above `HIGH_MEMORY_BYTES`.
+This matters on hosts where the daemon cannot close such a socket. nats-server no longer lists such a connection. Most
+closed connections have no output left, so their output is counted only above `HIGH_MEMORY_BYTES`.
 """
 
 
@@ -216,8 +211,8 @@ async def _fetch_while(
     connections: list[ConnzEntry] = []
     started_at: datetime | None = None
     while True:
-        page = await fetch_connections(conns, server_id, sort=order, limit=_PAGE_SIZE, offset=len(connections))
+        page = await fetch_connections(conns, server_id, sort=order, limit=PAGE_SIZE, offset=len(connections))
         started_at = started_at or page.now
         connections += page.connections
-        if len(page.connections) < _PAGE_SIZE or not predicate(page.connections[-1]):
+        if len(page.connections) < PAGE_SIZE or not predicate(page.connections[-1]):
             return connections, started_at

@@ -96,7 +96,8 @@ class EmbeddedNats:
         """Return nats-server's endpoint. `start` has already waited for it."""
         options = self._options
         tls = options.tls.context() if options.tls else None
-        return NatsAddress(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
+        pid = None if self._process is None else self._process.pid
+        return NatsAddress(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node, pid=pid)
 
     async def attach(self, conns: SystemConnections) -> None:
         """Start monitoring for write errors. The configuration is our own and needs no check."""

@@ -10,12 +10,18 @@ from unibus.server.broker.system_connections import SystemConnections
 
 @dataclass(frozen=True, slots=True)
 class NatsAddress:
-    """How the daemon connects to a nats-server. `hint` is appended to the error if the login fails."""
+    """How the daemon reaches a nats-server.
+
+    Attributes:
+        hint: Appended to the error if the login fails.
+        pid: The process id, if the daemon has started that nats-server.
+    """
 
     address: str
     tls: ssl.SSLContext | None
     name: str
     hint: str = ""
+    pid: int | None = None
 
 
 class NatsBackend(Protocol):

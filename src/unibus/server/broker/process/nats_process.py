@@ -31,6 +31,8 @@ _PROGRESS_INTERVAL = 30.0
 IDLE_RECOVERY_TIMEOUT = 3600.0
 """Seconds for which a starting nats-server may read nothing."""
 _MIN_PROGRESS_BYTES = 2**20
+_PLAIN_TCP = "multipathtcp=0"
+"""Go accepts Multipath TCP by default. The daemon could not match a client's further paths with its connection."""
 _MAX_LINE_BYTES = 8192
 _MAX_LOGGED_LENGTH = 500
 """Characters of a warning or error from nats-server that the daemon logs."""
@@ -81,7 +83,7 @@ class NatsProcess:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.DEVNULL,
                 stderr=asyncio.subprocess.PIPE,
-                env={"GOMEMLIMIT": str(memory.find_soft_limit())},
+                env={"GOMEMLIMIT": str(memory.find_soft_limit()), "GODEBUG": _PLAIN_TCP},
                 pass_fds=descriptors,
                 start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops nats-server
             )

@@ -12,6 +12,7 @@ from unibus.server.broker.auth.login_log import LoginLog
 from unibus.server.broker.auth.operators import OperatorProxy
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.cluster.unique_name import ensure_unique_name
+from unibus.server.broker.connections.leftovers import LeftoverCloser
 from unibus.server.broker.connections.listing import ConnectionLister
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.staleness import watch_staleness
@@ -180,6 +181,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
 
     members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_nats)
     await members.watch(context.keys.ingest.public)
+    if endpoint.pid is not None:
+        scope.tasks.spawn(LeftoverCloser(context, conns, members, endpoint.pid).run(), "leftover sockets")
     connection_lister = ConnectionLister(options.node, conns, members.registry)
     if options.cluster is not None:
         await connection_lister.listen()

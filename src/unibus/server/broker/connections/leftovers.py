@@ -1,0 +1,95 @@
+"""Closes the sockets that nats-server keeps after it has disconnected their clients.
+
+nats-server keeps reading from a disconnected client until it has written that client's backlog. A client that reads
+slowly could therefore go on publishing for an hour, also after its revocation. nats-server has no request that ends
+such a socket, so the daemon shuts the socket down itself.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from unibus._errors import BrokerUnavailableError, describe_os_error
+from unibus._util.addresses import is_loopback, try_parse_ip
+from unibus.server.broker.connections.members import MemberConnections
+from unibus.server.broker.context import SessionContext
+from unibus.server.broker.process.config import MEMBER_ACCOUNT
+from unibus.server.broker.process.connz import ConnzEntry, fetch_all_connections
+from unibus.server.broker.process.sockets import Peer, TcpSocket, check_access, list_sockets, shut_down
+from unibus.server.broker.system_connections import SystemConnections
+
+CONFIRMATION_DELAY = 1.0
+"""Seconds between the two listings in which a leftover socket must have output.
+
+nats-server greets a new client just before it lists the client. A disconnected client also gets to read its error.
+"""
+POLL_INTERVAL = 5.0
+"""Seconds between searches while nobody disconnects, because one search can miss a socket."""
+_ADVICE = (
+    "under systemd, run `unibus service upgrade`; elsewhere, allow the system call pidfd_getfd, "
+    "or block the NATS port so that clients use the HTTP port"
+)
+
+
+def find_leftovers(sockets: Sequence[TcpSocket], live_peers: Iterable[Peer]) -> set[TcpSocket]:
+    """Return the sockets that have output, and that no live connection accounts for.
+
+    nats-server does not report a connection's local address. A client could thus cover for its leftover socket with a
+    second connection from the same port to another address of the node. A peer therefore needs a live connection for
+    each of its sockets.
+    """
+    unaccounted = Counter(tcp_socket.peer for tcp_socket in sockets) - Counter(live_peers)
+    return {tcp_socket for tcp_socket in sockets if tcp_socket.has_output and tcp_socket.peer in unaccounted}
+
+
+class LeftoverCloser:
+    """Closes the leftover sockets of the embedded nats-server, whose process id is `pid`."""
+
+    def __init__(self, context: SessionContext, conns: SystemConnections, members: MemberConnections, pid: int) -> None:
+        self._context = context
+        self._conns = conns
+        self._members = members
+        self._pid = pid
+        self._port = context.backend.port
+
+    async def run(self) -> None:
+        """Search after each disconnect, and at intervals, until cancelled. Return at once if the host forbids it."""
+        try:
+            await asyncio.to_thread(check_access, self._pid, self._port)
+        except OSError as error:
+            log = self._context.log
+            report = log.info if is_loopback(self._context.options.host) else log.warning
+            report("a revoked client can keep its socket", reason=describe_os_error(error), advice=_ADVICE)
+            return
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(POLL_INTERVAL):
+                    await self._members.may_have_leftovers.wait()
+            self._members.may_have_leftovers.clear()
+            # The supervisor handles a nats-server that has exited or is unresponsive.
+            with contextlib.suppress(OSError, BrokerUnavailableError):
+                await self._close_leftovers()
+
+    async def _close_leftovers(self) -> None:
+        suspects = await self._list_with_output()
+        await asyncio.sleep(CONFIRMATION_DELAY)
+        if not suspects:
+            return
+        sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
+        if not any(tcp_socket.has_output and tcp_socket in suspects for tcp_socket in sockets):
+            return
+        connections = await fetch_all_connections(self._conns)
+        live_peers = [(try_parse_ip(entry.ip), entry.port) for entry in connections if self._is_live(entry)]
+        for leftover in find_leftovers(sockets, live_peers) & suspects:
+            if shut_down(self._pid, leftover):
+                self._context.log.info("closed the socket of a disconnected client", address=str(leftover.peer[0]))
+
+    async def _list_with_output(self) -> set[TcpSocket]:
+        sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
+        return {tcp_socket for tcp_socket in sockets if tcp_socket.has_output}
+
+    def _is_live(self, entry: ConnzEntry) -> bool:
+        """nats-server still lists a member whose backlog has overflowed, although it has reported the disconnect."""
+        is_member = entry.account == MEMBER_ACCOUNT and entry.authorized_user != self._context.keys.ingest.public
+        return not is_member or self._members.registry.get(entry.cid) is not None

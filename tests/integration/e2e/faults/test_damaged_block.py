@@ -17,6 +17,7 @@ from tests.support.restore import restore_backdated
 from unibus import Position
 from unibus.model.subjects import STREAM
 from unibus.server.broker.scrub.scrubber import Scrubber
+from unibus.server.broker.system_connections import SessionJetStream
 
 
 @asynccontextmanager
@@ -92,6 +93,29 @@ async def test_loss_is_reported_after_a_crash_right_after_the_padding(data_dir: 
         await bus.kill()
         await bus.start()
         assert "messages are lost" in str(await get_health(bus.daemon))
+
+
+@pytest.mark.parametrize("pieces", [1, 32])
+async def test_loss_is_reported_after_a_crash_during_the_padding(
+    data_dir: Path, monkeypatch: pytest.MonkeyPatch, pieces: int
+) -> None:
+    purge = SessionJetStream.purge
+    purged = []
+
+    async def purge_and_hang(self: SessionJetStream, stream: str, subject: str) -> None:
+        await purge(self, stream, subject)
+        purged.append(subject)
+        if len(purged) == pieces:
+            await asyncio.Event().wait()
+
+    async with damaged_bus(data_dir, process=False) as bus:
+        with monkeypatch.context() as patch:
+            patch.setattr(SessionJetStream, "purge", purge_and_hang)
+            await bus.start()
+            await eventually(lambda: len(purged) == pieces)
+        await restart_without_index(bus)
+        assert await read(bus) == "ab"
+        assert "messages are lost" in str((await bus.node.health.report()).reasons)
 
 
 async def test_new_blobs_survive_a_crash(data_dir: Path, tmp_path: Path) -> None:

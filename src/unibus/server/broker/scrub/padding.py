@@ -43,7 +43,9 @@ class BlockPadder:
         piece = Publication(PADDING_SUBJECTS[stream], bytes(_PIECE_BYTES), {})
         detector = self._loss_detector if stream == STREAM else None
         if detector:
-            await detector.update(self._conns)  # the padding would conceal a truncation
+            # The padding would conceal a truncation, whether it has already happened or a crash causes it meanwhile.
+            detector.replica_suspect = True
+            await detector.update(self._conns)
         for _ in range(_MAX_BLOCK_BYTES // _PIECE_BYTES):
             sequence = await js.publish([piece])
             if stream == STREAM:

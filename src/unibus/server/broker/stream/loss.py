@@ -70,6 +70,13 @@ def _describe_loss(checkpoint: StreamCheckpoint, state: StreamState) -> str | No
     return None
 
 
+def _describe_uncounted_damage(checkpoint: StreamCheckpoint) -> str | None:
+    """A crash discards the frames behind a damaged one. Without a count, nothing else would show that."""
+    if checkpoint.suspect and checkpoint.messages is None:
+        return f"{_LOST}: the store was damaged, and the node stopped while it could not count the frames"
+    return None
+
+
 def describe_unreadable(before: StreamState, current: StreamState, restored: StreamState) -> str | None:
     """Describe the frames that a snapshot lacks, if any. nats-server silently omits those with a bad checksum.
 
@@ -211,10 +218,13 @@ class LossDetector:
             self._numbering = state.numbering
             last_intact = state.last
             new_loss = _describe_loss(before, state)
+            if not self._clustered:
+                self.replica_suspect = before.suspect
+                new_loss = new_loss or _describe_uncounted_damage(before)
             if self._truncated_at is not None:
                 last_intact = min(last_intact, self._truncated_at)
                 new_loss = f"{_LOST}: {_TRUNCATED}"
-                checkpoint = checkpoint.model_copy(update={"lost": new_loss})
+            checkpoint = checkpoint.model_copy(update={"lost": new_loss or checkpoint.lost})
             starts_over = self._superseded and state.numbering.end(state.last) == 0
             if (new_loss or starts_over) and not replicated:
                 self._numbering = state.numbering.with_discontinuity(last_intact, time.time(), before.last)

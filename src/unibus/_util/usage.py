@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -29,6 +29,28 @@ def version_option(program: str) -> Callable[[F], F]:
     return click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=show, help=text)
 
 
+class NameList(click.Argument):
+    """An argument with several names, which together can resemble a recovery code: web01 web02 … web08.
+
+    Before the command shows or sends a name, it must call `require_known` if `resembles_secret` is true.
+    """
+
+
+def resembles_secret(names: Sequence[str]) -> bool:
+    """Return whether separate arguments could be the parts of a secret."""
+    return find_secret(" ".join(names)) is not None
+
+
+def require_known(names: Sequence[str], known: Container[str], noun: str) -> None:
+    """Raise `click.UsageError`, without repeating any name, unless all `names` are `known`."""
+    for number, name in enumerate(names, 1):
+        if name not in known:
+            raise click.UsageError(
+                f"name {number} of {len(names)} is not a known {noun}; the names are not shown, because together "
+                "they resemble a recovery code"
+            )
+
+
 def refuse_secrets(command: click.Command, allowed: Container[str]) -> None:
     """Make each parameter of `command` refuse a value that contains a secret, unless its name is `allowed`.
 
@@ -52,6 +74,8 @@ def _check_value(
 
 
 def _find_secret_in(param: click.Parameter, value: object) -> str | None:
+    if isinstance(value, tuple) and (param.multiple or isinstance(param, NameList)):
+        return next(filter(None, (_find_secret_in(param, item) for item in map(str, value))), None)
     text = " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
     if os.path.lexists(text):  # a file's name can resemble a recovery code
         return None

@@ -1,5 +1,6 @@
 """No program repeats a key, token or recovery code that was given in the wrong place."""
 
+import asyncio
 import json
 import os
 import subprocess
@@ -19,7 +20,7 @@ from tests.support.cli import CliUser
 from tests.support.misplaced_secrets import SECRETS, assert_hidden
 from unibus import connect
 from unibus._machine.variables import CLIENT_NAMES, DAEMON_NAMES
-from unibus._util.usage import format_usage_error
+from unibus._util.usage import format_usage_error, refuse_secrets
 from unibus.cli import main as cli_main
 from unibus.errors import UnibusError
 from unibus.profiles import load_identity
@@ -88,6 +89,9 @@ def test_the_command_line_hides_a_secret_in_any_place(ada: CliUser, room: str, s
         ["--json", "tail", room, "--limit", secret],
         ["--url", f"https://ada:{secret}@example.org", "whoami"],
         ["room", "create", "--", secret],
+        ["room", "add", room, "--", *secret.split()],
+        ["tail", "--no-follow", "--", *secret.split()],
+        ["device", "revoke", "--yes", "--", *secret.split()],
         ["user", "withdraw", "--", secret],
         ["join", "--", f"{secret}!"],
         ["backup", "x.age", f"--encrypt-to={secret}"],
@@ -162,6 +166,34 @@ def test_an_alert_or_a_file_may_resemble_a_recovery_code(ada: CliUser, room: str
     ada.run_ok("send", room, "--firing", name, "--tag", name, "the disk is full")
     ada.run_ok("send", room, "--resolved", name, "the disk has space")
     ada.run_ok("blob", "put", room, str(ada.write(f"{name}.log", "the report")))
+
+
+@pytest.mark.changes_bus
+async def test_known_names_may_together_resemble_a_recovery_code(daemon: RunningBus, ada: CliUser, room: str) -> None:
+    names = [f"web0{number}" for number in range(1, 9)]
+    async with daemon.connect_as("ada") as admin:
+        for name in names:
+            await admin.admin.add_user(name, identity(name).card())
+            await (await admin.create_room(name)).send(f"hello {name}")
+
+    def run_commands() -> None:
+        assert ada.run_ok("room", "add", room, *names).count("added") == len(names)
+        assert ada.run_ok("tail", "--no-follow", *names).count("hello") == len(names)
+        groups = SECRETS["recovery code"].lower().split("-")
+        for command, noun in ((["room", "add", room], "user"), (["tail", "--no-follow"], "room")):
+            error = ada.run_error(*command, names[0], *groups[1:], status=2)
+            assert error.startswith(f"name 2 of 8 is not a known {noun}")
+            assert not any(group in error for group in groups)
+
+    await asyncio.to_thread(run_commands)
+
+
+def test_a_repeated_option_is_no_recovery_code() -> None:
+    option = click.Option(["--room"], multiple=True)
+    command = click.Command("read", params=[option])
+    refuse_secrets(command, allowed=())
+    names = tuple(f"web0{number}" for number in range(1, 9))
+    assert option.process_value(click.Context(command), names) == names
 
 
 @pytest.mark.parametrize("option", ["--firing", "--resolved", "--tag"])

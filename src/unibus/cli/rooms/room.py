@@ -11,6 +11,7 @@ from unibus import _facade
 from unibus._facade import check_room_id, format_size, parse_size
 from unibus._util.files import shell_quote
 from unibus._util.text import format_duration
+from unibus._util.usage import NameList, require_known, resembles_secret
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import (
     describe_hosts,
@@ -186,7 +187,7 @@ def show(cli: CliContext, room: str) -> None:
     epilog=examples("unibus room add ops bob carol", "unibus room add ops watcher --role reader"),
 )
 @click.argument("room")
-@click.argument("handle", nargs=-1, required=True)
+@click.argument("handle", cls=NameList, nargs=-1, required=True)
 @click.option(
     "--role",
     type=click.Choice(["member", "reader", "owner"]),
@@ -210,6 +211,9 @@ def add(cli: CliContext, room: str, handle: tuple[str, ...], role: "RoomRole", *
 
     A hosted user's web host can read the room too, so on a terminal the command asks before adding a hosted user.
     """
+    if resembles_secret(handle):
+        users = cli.run_with_client(lambda client: client.users())
+        require_known(handle, {user.handle for user in users} | {user.id for user in users}, "user")
     handles = list(dict.fromkeys(handle))
     if not yes and sys.stdin.isatty() and sys.stderr.isatty():
         _confirm_hosts(cli, room, handles)

@@ -20,6 +20,7 @@ from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.files import shell_quote
 from unibus._util.tasks import cancel_tasks, for_each
 from unibus._util.text import join
+from unibus._util.usage import NameList, require_known, resembles_secret
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import (
     describe_hosts,
@@ -73,7 +74,7 @@ _END_OF_FRAME = 999_999  # an offset after every message of a frame
         "unibus --json tail ops --since 17.0 --limit 100",
     ),
 )
-@click.argument("room", nargs=-1)
+@click.argument("room", cls=NameList, nargs=-1)
 @click.option("--all", "all_rooms", is_flag=True, help="Read every room that you are in when the command starts.")
 @click.option("-n", "--last", type=click.IntRange(min=0), metavar="N", help="Begin with the last N messages.")
 @click.option(
@@ -251,6 +252,9 @@ class _RoomSelection:
     async def open(self, client: "Client") -> None:
         self.names = {}
         self.failed = set()
+        if resembles_secret(self._requested):
+            rooms = await client.rooms(on_missing=lambda _: None, on_invalid=lambda *_: None)
+            require_known(self._requested, {room.name for room in rooms} | {room.id for room in rooms}, "room")
         for name in self._requested:
             with self.isolate(name):
                 self.names[await client.room(name)] = name

@@ -10,6 +10,7 @@ from unibus._errors import NO_DATA_ADVICE, StartupError
 from unibus._machine.backup_status import BackupStatus
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.platforms import require_server_support
+from unibus._util.usage import NameList, require_known, resembles_secret
 from unibus.cli.context import CliContext, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, print_line, print_note, sanitize
 from unibus.cli.service.install import install
@@ -181,7 +182,7 @@ def rollback(cli: CliContext) -> None:
 
 
 @command.command("uninstall", epilog=examples("unibus service uninstall", "unibus service uninstall gateway"))
-@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.argument("names", cls=NameList, metavar="[NAME]...", nargs=-1)
 @checkout_option
 @pass_cli
 def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) -> None:
@@ -189,6 +190,8 @@ def uninstall(cli: CliContext, names: tuple[str, ...], checkout: Path | None) ->
     with open_manager(cli) as manager:
         if checkout:
             manager.check_checkout(checkout)
+        if resembles_secret(names):
+            require_known(names, manager.services, "service")
         if unknown := [name for name in names if name not in manager.services]:
             raise NotFoundError(f"there is no service named {unknown[0]}: see unibus service status")
         removed = list(dict.fromkeys(names or [*manager.services][::-1]))

@@ -12,6 +12,7 @@ import click
 import unibus
 from unibus._errors import InviteExpiredError, InviteRevokedError
 from unibus._util.files import shell_quote
+from unibus._util.usage import NameList, require_known, resembles_secret
 from unibus.cli.context import CliContext, OutputPath, pass_cli
 from unibus.cli.output import (
     examples,
@@ -218,7 +219,7 @@ def _describe(client: "Client", device: "Device") -> dict[str, object]:
     "revoke",
     epilog=examples("unibus device revoke laptop", "unibus device revoke first --keep desktop --since 3d --yes"),
 )
-@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.argument("names", cls=NameList, metavar="NAME...", nargs=-1, required=True)
 @click.option(
     "--keep", multiple=True, metavar="NAME", help="Keep this device even if a lost device added it. Repeatable."
 )
@@ -247,6 +248,8 @@ def revoke(
     interactive = not yes and sys.stdin.isatty() and not cli.json
 
     async def revoke_devices(client: "Client") -> "tuple[Revocation, Device | None]":
+        if resembles_secret(names):
+            require_known(names, {device.name for device in await client.devices.list()}, "device")
         kept = keep
         if interactive and client.devices.plan_revocation(*names, keep=keep):
             devices = await client.devices.list()

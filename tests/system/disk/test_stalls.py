@@ -37,9 +37,10 @@ from unibus import Position, connect
 from unibus._util.tasks import cancel_tasks
 from unibus.client._reading import inbox
 from unibus.client._reading.delivery import IDLE_TIMEOUT
+from unibus.crypto.encoding import dump_json
 from unibus.errors import UnavailableError
 from unibus.model import subjects
-from unibus.server.broker import system_connections
+from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.process import write_errors
@@ -68,6 +69,8 @@ def short_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stall, "UNRESPONSIVE_TIMEOUT", 3.0)
     monkeypatch.setattr(system_connections, "JETSTREAM_TIMEOUT", 1.0)
     monkeypatch.setattr(manager, "CREATE_TIMEOUT", 1.0)
+    monkeypatch.setattr(lost_replies, "REPLY_LIFETIME", 0.1)
+    monkeypatch.setattr(lost_replies, "POLL_INTERVAL", 0.1)
 
 
 async def fill_store(data_dir: Path) -> None:
@@ -183,6 +186,28 @@ async def test_removal_during_a_slow_creation_leaves_no_consumer(store: LargeSto
 @pytest.mark.timeout(400)
 async def test_removal_during_a_creation_of_over_two_minutes(store: LargeStore) -> None:
     await remove_during_creation(store, 130)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+async def test_reader_is_served_although_nats_server_drops_its_reply(store: LargeStore) -> None:
+    """nats-server drops every reply that takes more than four minutes."""
+    member = store.member(ROOM)
+    creations = await store.session.conns.core.subscribe("$JS.API.CONSUMER.CREATE.>")
+    replies: asyncio.Queue[bytes] = asyncio.Queue()
+    request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": MIDDLE_FRAME}
+    async with slow_reads(store.data_dir, 260 / (BLOCKS - 1), skip_last=True):
+        await store.session.consumers.request(member.user, dump_json(request), replies.put)
+        assert await replies.get() == dump_json({"after": MIDDLE_FRAME})
+    assert creations.pending_msgs == 2, "nats-server no longer drops slow replies"
+    assert await list_consumer_names(store.session.conns) == {request["token"]}
+    assert store.broker.status().restarts == 0
+
+
+@pytest.mark.usefixtures("short_deadlines")
+async def test_reply_does_not_count_as_lost_while_its_request_runs(store: LargeStore) -> None:
+    async with slow_reads(store.data_dir, 0.2):
+        assert await frame_sizes.count_after(store.session.conns, ROOM, MIDDLE_FRAME) == 1
 
 
 async def test_creation_that_outlasts_its_timeout_ends_the_session(

@@ -27,6 +27,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
+from unibus.server.broker.lost_replies import wait_for_reply
 from unibus.server.broker.scan_deadlines import ScanDeadlines
 from unibus.server.broker.settings.keys import BrokerKeys, nonce_signer
 from unibus.server.services.limits.log_throttle import LogBudget
@@ -56,15 +57,21 @@ class SessionJetStream(JetStream):
 
     Attributes:
         start_deadline: Limits each request in place of `timeout`.
+        is_idle: Lets a request fail with `ReplyLostError` before its deadline.
     """
 
     lost: asyncio.Future[str]
     start_deadline: Callable[[], Deadline] | None = None
+    is_idle: Callable[[], Awaitable[bool]] | None = None
 
     async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
-        run_once = super()._run
+        send = super()._run
+
+        def run_once() -> Awaitable[T]:
+            return wait_for_reply(send(operation), self.is_idle) if self.is_idle else send(operation)
+
         deadline = self.start_deadline() if self.start_deadline else asyncio.timeout(self.timeout)
-        return await _run_request(lambda: run_once(operation), self.lost, deadline)
+        return await _run_request(run_once, self.lost, deadline)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +153,25 @@ class SystemConnections:
     def scan_js(self, seconds: float | None = None) -> SessionJetStream:
         """Like `js`, for requests that may read much of the store. nats-server cannot cancel such a read."""
         start_deadline = partial(self.scan_deadline, seconds or JETSTREAM_TIMEOUT)
-        return SessionJetStream(self.core, math.inf, self.lost, start_deadline)
+        is_idle = self._is_jetstream_idle if self.min_scan_timeout else None
+        return SessionJetStream(self.core, math.inf, self.lost, start_deadline, is_idle)
+
+    async def _is_jetstream_idle(self) -> bool:
+        """Return whether a standalone nats-server has certainly finished all JetStream requests that were sent so far.
+
+        nats-server counts a request as in flight from the moment that it is queued until its handler returns. In a
+        cluster, the work would continue after that.
+        """
+        try:
+            await self.whoami(self.core)  # nats-server reads a connection in order, so earlier requests are now counted
+            response = await self.request_system(f"{self.server_id}.STATSZ")
+        except BrokerUnavailableError:
+            return False
+        match response:
+            case {"statsz": {"jetstream": {"stats": {"api": dict(counters)}}}}:
+                return not counters.get("inflight")  # nats-server omits a count of zero
+            case _:
+                return False
 
     @property
     def system_js(self) -> SessionJetStream:

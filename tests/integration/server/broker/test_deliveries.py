@@ -1,6 +1,7 @@
 """Deliveries: authorization, start position, limits and flow control."""
 
 import asyncio
+import json
 import secrets
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from tests.support.processes import frozen_nats_server
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM
-from unibus.server.broker import system_connections
+from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter
 from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
@@ -370,3 +371,47 @@ async def test_removed_member_has_no_connection_while_a_late_consumer_exists(
     await replies.get()
     assert TOKEN not in await list_consumer_names(session.conns)
     assert await can_connect(harness, member)
+
+
+def drop_creation_replies(harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch, count: int) -> asyncio.Event:
+    """Lose the replies to the next `count` consumer creations. The event is set once the first consumer exists."""
+    monkeypatch.setattr(lost_replies, "REPLY_LIFETIME", 0.5)
+    monkeypatch.setattr(lost_replies, "POLL_INTERVAL", 0.1)
+    connection = harness.broker.supervisor.running().conns.core
+    send_request = connection.request
+    created = asyncio.Event()
+
+    async def drop_reply(subject: str, payload: bytes = b"", **options: Any) -> Msg:
+        nonlocal count
+        reply = await send_request(subject, payload, **options)
+        if ".CONSUMER.CREATE." in subject and TOKEN in subject and count > 0:
+            count -= 1
+            created.set()
+            await asyncio.Event().wait()
+        return reply
+
+    monkeypatch.setattr(connection, "request", drop_reply)
+    return created
+
+
+@pytest.mark.parametrize(
+    ("lost_count", "is_removed", "error_code"),
+    [(1, False, None), (2, False, "broker-unavailable"), (1, True, "not-found")],
+)
+async def test_lost_reply_leaves_no_untracked_consumer(
+    harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch, lost_count: int, is_removed: bool, error_code: str | None
+) -> None:
+    session = harness.broker.supervisor.running()
+    created = drop_creation_replies(harness, monkeypatch, lost_count)
+    member = harness.member(ROOM)
+    replies: asyncio.Queue[bytes] = asyncio.Queue()
+    await session.consumers.request(member.user, dump_json({"room": ROOM, "token": TOKEN}), replies.put)
+    await created.wait()
+    if is_removed:
+        await session.consumers.revoke(member.user, ROOM)
+    assert json.loads(await replies.get()).get("error", {}).get("code") == error_code
+    assert (TOKEN in await list_consumer_names(session.conns)) == (error_code is None)
+    await session.consumers.revoke(member.user, ROOM)
+    assert TOKEN not in await list_consumer_names(session.conns)
+    assert await can_connect(harness, member)
+    assert harness.broker.status().restarts == 0

@@ -29,6 +29,7 @@ from unibus.model.numbering import Numbering
 from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.deleter import ConsumerDeleter
 from unibus.server.broker.consumers.listing import consumer_host, is_stalled, list_consumers
+from unibus.server.broker.lost_replies import ReplyLostError
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
@@ -264,7 +265,12 @@ class ConsumerManager:
         async with self._deleter.creating(delivery):
             self._check_open(delivery)  # a consumer starts delivering at once
             after_sequence = max(start, self.hidden_until(delivery.room))
-            info = await self._create_consumer(delivery, after_sequence)
+            try:
+                info = await self._create_consumer(delivery, after_sequence)
+            except ReplyLostError:
+                # The same request returns the consumer if it exists. A new delivery would read the store again.
+                self._check_open(delivery)
+                info = await self._create_consumer(delivery, after_sequence)
 
         # 3. Check the consumer's replica. Damage on disk cannot affect a reader who wants only new messages.
         if after < numbering.end(state.last):

@@ -28,6 +28,7 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
 from unibus.server.broker.scrub import rebuild
 from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
+from unibus.server.broker.scrub.interval import choose_interval
 from unibus.server.broker.scrub.padding import PADDING_SUBJECTS, BlockPadder
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.limits import BLOBS_STREAM
@@ -69,6 +70,7 @@ class Scrubber:
         options: The node's settings.
         node: This node's `server_name`.
         peers: Returns the names of the other nodes that are up.
+        stored_bytes: Returns the size of nats-server's store.
         loss_detector: Remembers across restarts whether the messages replica is suspect.
         log: Receives changes of status.
 
@@ -85,14 +87,16 @@ class Scrubber:
         options: BrokerOptions,
         node: str,
         peers: Callable[[], Sequence[str]],
+        stored_bytes: Callable[[], int],
         loss_detector: LossDetector,
         log: FilteringBoundLogger,
     ) -> None:
         self._conns = conns
         self._cluster = options.cluster
-        self._interval = options.scrub_interval
+        self._configured_interval = options.scrub_interval
         self._node = node
         self._peers = peers
+        self._stored_bytes = stored_bytes
         self._loss_detector = loss_detector
         self._log = log
         self._local_report = _Report(replicas={name: _status(name, node, "unverified") for name in CONTENTS})
@@ -246,7 +250,7 @@ class Scrubber:
         while True:
             if self._wake.is_set() or now() >= next_scrub:
                 pending = set(CONTENTS)
-                next_scrub = now() + self._interval
+                next_scrub = now() + choose_interval(self._configured_interval, self._stored_bytes())
                 self._wake.clear()
             pending = {name for name in CONTENTS if name in pending and not await self._scrub(name)}
             if await self._rebuild_if_damaged():

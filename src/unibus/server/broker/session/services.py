@@ -161,7 +161,9 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     ingest_connections = IngestConnections(endpoint, context.keys, log)
     scope.on_close(ingest_connections.close)
 
-    scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, context.loss_detector, log)
+    scrubber = Scrubber(
+        conns, options, endpoint.name, monitor.peers, lambda: monitor.status.stored_bytes, context.loss_detector, log
+    )
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(

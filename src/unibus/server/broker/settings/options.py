@@ -11,8 +11,6 @@ from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.tls import BrokerTls
 
 BLOB_PERCENT = 50
-SCRUB_INTERVAL = 6 * 3600
-"""Default seconds between two scrubs of a node's replicas."""
 
 
 class BusAuth(StrEnum):
@@ -63,7 +61,7 @@ class BrokerOptions:
         operators: The public nkeys that may use stock NATS tools.
         records: Whether JetStream stores the records too. If so, `stream.limits` enforces `max_store`.
         blob_percent: With `records`, the share of blobs in the space for messages and blobs.
-        scrub_interval: Seconds between scrubs.
+        scrub_interval: Seconds between scrubs, or None to choose them by the size of the store.
     """
 
     data_dir: Path
@@ -81,7 +79,7 @@ class BrokerOptions:
     operators: tuple[str, ...] = ()
     records: bool = False
     blob_percent: int = BLOB_PERCENT
-    scrub_interval: float = SCRUB_INTERVAL
+    scrub_interval: float | None = None
 
     @property
     def private(self) -> bool:

@@ -17,7 +17,7 @@ from pydantic.fields import FieldInfo
 
 from unibus._errors import StartupError
 from unibus._machine.variables import describe_unknown, find_unknown
-from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
+from unibus.server.broker.settings.options import BLOB_PERCENT
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 from unibus.server.services.limits.recovery_limits import MAX_REVOKED_PER_DAY
@@ -123,8 +123,13 @@ class NodeFlags(_Section):
         ),
     ] = "on"
     scrub_interval: Annotated[
-        int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
-    ] = SCRUB_INTERVAL
+        int | None,
+        Flag(
+            "Seconds between checks of the data that nats-server stores.",
+            click.IntRange(min=1),
+            show_default="6 to 24 hours, by the size of that data",
+        ),
+    ] = None
     store: Annotated[
         str | None,
         Flag(

@@ -16,7 +16,7 @@ from unibus._util.addresses import is_loopback, split_host_port
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
-from unibus.server.broker.settings.options import BLOB_PERCENT, SCRUB_INTERVAL
+from unibus.server.broker.settings.options import BLOB_PERCENT
 from unibus.server.daemon.config import broker, cluster, proxy
 from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.server.daemon.config.cluster import ClusterOptions
@@ -59,7 +59,7 @@ class Options:
     trusted_proxies: TrustedProxies = field(default_factory=TrustedProxies)
     abandoned_seconds: float = GRACE_PERIOD
     require_recovery_code: bool = True
-    scrub_interval: float = SCRUB_INTERVAL
+    scrub_interval: float | None = None
     nats_operators: tuple[str, ...] = ()
     import_file: Path | None = None
     import_sha256: str | None = None

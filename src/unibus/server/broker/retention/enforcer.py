@@ -175,7 +175,8 @@ class RetentionEnforcer:
 
         self._latest_limits[room] = (max_age, max_bytes)
         async with self._locks.setdefault(room, asyncio.Lock()):
-            if self.sender_purger is not None:
+            # If each room waited for a step of another room's purge, one sweep of all rooms could take hours.
+            if self.sender_purger is not None and not self.sender_purger.is_busy:
                 await self.sender_purger.finish()
             expired = 0 if max_age is None else await self._find_expired(room, max_age, now)
             if not await self._purge(room, expired, is_wanted):
@@ -241,8 +242,11 @@ class RetentionEnforcer:
         return usage.after(start)
 
     async def purge_room(self, room: str) -> int:
-        """Delete all frames of a room and return their number."""
+        """Delete all frames of a room and return their number. Other purges and snapshots can run between the steps."""
         end = (await rooms_stream.fetch_state(self._conns)).last
+        if self.sender_purger is not None and await self._is_large_store():
+            steps = self._plan_steps(room, end, SENDER_STEP_FRAMES, SENDER_STEP_BYTES)
+            return sum([await self.sender_purger.purge(room, step_end) async for step_end in steps])
         steps = self._plan_steps(room, end, PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
         return sum([await self._purge_atomically(room, step_end) async for step_end in steps])
 

@@ -73,6 +73,11 @@ class SenderPurger:
         self._lock = asyncio.Lock()
         self.unfinished: UnfinishedPurge | None = None
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a purge or a snapshot is running. Either will finish any unfinished purge."""
+        return self._lock.locked()
+
     async def start(self) -> None:
         """Hide the frames of a purge that was interrupted. Call this before the first login."""
         try:
@@ -89,20 +94,23 @@ class SenderPurger:
         else:
             await self._hide(self.unfinished)
 
-    async def purge(self, room: str, end: int, is_wanted: Callable[[], bool]) -> None:
-        """Purge `room` up to the sequence `end`, if that `is_wanted` once snapshots and other purges have ended."""
+    async def purge(self, room: str, end: int, is_wanted: Callable[[], bool] = lambda: True) -> int:
+        """Purge `room` up to the sequence `end`, if that `is_wanted` once snapshots and other purges have ended.
+
+        Returns:
+            The number of frames that were deleted.
+        """
         async with self.paused():
             numbering = (await rooms_stream.fetch_state(self._conns)).numbering
             if not is_wanted():
-                return
+                return 0
             purge = UnfinishedPurge(room=room, end=numbering.number(end))
             try:
                 await asyncio.to_thread(replace, self._path, purge.model_dump_json().encode())
             except OSError:  # the disk may be full, and an atomic purge needs no file
-                await self._request_purge(room_messages(room), end)
-            else:
-                self.unfinished = purge
-                await self._finish()
+                return await self._request_purge(room_messages(room), end)
+            self.unfinished = purge
+            return await self._finish()
 
     async def finish(self) -> None:
         """Finish the unfinished purge, if there is one."""
@@ -117,37 +125,43 @@ class SenderPurger:
             await self._finish()
             yield
 
-    async def _finish(self) -> None:
+    async def _finish(self) -> int:
         if (purge := self.unfinished) is None:
-            return
+            return 0
         end = await self._hide(purge)
-        if not await self._purge_senders(purge.room, end):
-            await self._request_purge(room_messages(purge.room), end)
+        deleted, is_complete = await self._purge_senders(purge.room, end)
+        if not is_complete:
+            deleted += await self._request_purge(room_messages(purge.room), end)
         await self._forget()
+        return deleted
 
     async def _forget(self) -> None:
         with suppress(OSError):  # repeating a finished purge is harmless
             await asyncio.to_thread(self._path.unlink)
         self.unfinished = None
 
-    async def _purge_senders(self, room: str, end: int) -> bool:
+    async def _purge_senders(self, room: str, end: int) -> tuple[int, bool]:
         """Purge each sender who has a frame up to the sequence `end`.
 
         Returns:
-            False if a request deletes nothing, or if lagging readers make the requests too slow.
+            The number of deleted frames, and whether none is left. The purge ends early if a request deletes nothing,
+            or if lagging readers make the requests too slow.
         """
+        deleted = 0
         slow_seconds = 0.0
         while (first := await find_first_after(self._conns, room, 0)) and first.sequence <= end:
             if slow_seconds > MAX_SLOW_SECONDS:
                 if await self._count_lagging() > MAX_LAGGING_READERS:
-                    return False
+                    return deleted, False
                 slow_seconds = 0.0
             started_at = time.monotonic()
-            if not await self._request_purge(first.subject, end):
-                return False
+            count = await self._request_purge(first.subject, end)
+            if not count:
+                return deleted, False
+            deleted += count
             if (seconds := time.monotonic() - started_at) > SLOW_REQUEST_SECONDS:
                 slow_seconds += seconds
-        return True
+        return deleted, True
 
     async def _request_purge(self, subject: str, end: int) -> int:
         async with self._purging():

@@ -1,12 +1,15 @@
 """In a large store, retention reads only what it deletes, and closes the deliveries that are in its way."""
 
 import asyncio
+import json
 import os
 import secrets
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
+from nats.aio.msg import Msg
 
 from tests.support.broker.blocks import BLOCK_BYTES, CACHE_SECONDS, count_bytes_read
 from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarness, MemberConnection, SettableClock
@@ -143,3 +146,39 @@ async def test_limit_that_is_removed_during_a_backup_deletes_nothing(harness: Br
             tasks.create_task(broker.apply_retention(ROOM, None, max_bytes))
             await asyncio.sleep(0.2)  # lets the call get as far as it can
     assert (await broker.messages.state()).messages == 3
+
+
+@pytest.mark.usefixtures("large_store")
+async def test_abandoned_room_is_purged_by_sender_and_lets_other_work_pass(
+    harness: BrokerHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(enforcer, "SENDER_STEP_FRAMES", 1)
+    broker = harness.broker
+    members = [harness.member(ROOM, OTHER_ROOM) for _ in range(2)]
+    async with harness.connect(members[0]) as first, harness.connect(members[1]) as second:
+        for _ in range(3):
+            await first.publish()
+            await second.publish()
+        await first.publish(OTHER_ROOM)
+    connection = broker.supervisor.running().conns.core
+    send_request = connection.request
+    filters: asyncio.Queue[str] = asyncio.Queue()
+    may_purge = asyncio.Event()
+
+    async def hold_purges(subject: str, payload: bytes = b"", **options: Any) -> Msg:
+        if ".STREAM.PURGE." in subject:
+            filters.put_nowait(json.loads(payload)["filter"])
+            await may_purge.wait()
+        return await send_request(subject, payload, **options)
+
+    monkeypatch.setattr(connection, "request", hold_purges)
+    async with asyncio.TaskGroup() as tasks, asyncio.timeout(TIMEOUT):
+        purge = tasks.create_task(broker.messages.purge_room(ROOM))
+        assert await filters.get() == subjects.room_messages(ROOM, members[0].user)
+        await broker.apply_retention(OTHER_ROOM, DAY, None)  # has nothing to purge, and so need not wait
+        backup = tasks.create_task(broker.messages.snapshot(tmp_path / "snapshot"))
+        may_purge.set()
+    assert backup.result().messages == 5, "the backup must run right after the first step"
+    assert purge.result() == 6
+    assert (await broker.messages.state()).messages == 1
+    assert not (tmp_path / PURGE_FILE).exists()

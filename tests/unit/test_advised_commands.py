@@ -27,6 +27,7 @@ FOLLOWED_BY = {
     "test_from_the_list_to_an_empty_one": ["pending", "ui unpair"],
     "test_invitation_to_a_room": ["room accept", "room invitations", "room leave"],
     "test_reserved_handle": ["user invites", "user withdraw"],
+    "test_admin_purges_abandoned_room": ["room purge"],
     "test_an_administrator_raises_a_budget": ["gateway token budget"],
     "test_gateway_setup": ["gateway token add", "gateway token list"],
     "test_commands_refuse_what_is_unsafe": ["ui phones"],

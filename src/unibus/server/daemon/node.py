@@ -110,6 +110,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
     api = create_api(state, broker, health, metrics, rate_clock)
     stack.push_async_callback(api.membership.close)
+    stack.push_async_callback(api.abandoned.close)
     failed: asyncio.Future[None] = asyncio.Future()
     stack.callback(failed.cancel)
     tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))

@@ -4,11 +4,14 @@ Such a room can never be read again, because revocation is permanent and only me
 kept. Not even an admin can purge a room with an active member, or use a purge to learn whether a room exists.
 """
 
+import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import structlog
 
 from unibus._errors import NodeOutdatedError, StorageUnavailableError
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NotFoundError
 from unibus.model.names import check_room_id
@@ -53,9 +56,17 @@ class AbandonedRoomPurger:
         self._grace = grace
         self._require_recovery_code = require_recovery_code
         self._purged: set[str] = set()
+        self._requested: dict[str, asyncio.Task[None]] = {}  # the admins' purges in progress, by room
+
+    async def close(self) -> None:
+        """Stop the admins' purges. A sweep purges the rest of their rooms after the grace period."""
+        await cancel_tasks(*self._requested.values())
 
     async def purge(self, device: DeviceId, room: str) -> None:
         """Purge an abandoned room immediately.
+
+        A large room takes longer than a request may. The purge therefore continues if this call is cancelled, and a
+        retry waits for the same purge, whose audit entry counts all messages.
 
         Raises:
             ForbiddenError: The user of `device` is not an admin.
@@ -72,7 +83,16 @@ class AbandonedRoomPurger:
             raise NotFoundError("the room does not exist or still has active members")
         if self._require_recovery_code:
             require_recovery_key(self._cache.directory, device, "purging a room")
-        await self._purge_rooms({room}, actor)
+        if room not in self._requested:
+            self._requested[room] = asyncio.create_task(self._purge_rooms({room}, actor), name="room purge")
+            self._requested[room].add_done_callback(partial(self._on_purge_done, room))
+        await asyncio.shield(self._requested[room])
+
+    def _on_purge_done(self, room: str, task: asyncio.Task[None]) -> None:
+        del self._requested[room]
+        reason = "the node is stopping" if task.cancelled() else task.exception()
+        if reason is not None:  # the admin's request may have ended long ago
+            log.warning("room purge interrupted", room=room, reason=str(reason), advice="run `unibus room purge` again")
 
     async def sweep(self) -> int:
         """Purge the rooms whose grace period has passed and return their number.

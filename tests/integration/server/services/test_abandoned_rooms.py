@@ -1,5 +1,6 @@
 """Purging of rooms whose members have all been revoked."""
 
+import asyncio
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
 from unibus._errors import BrokerUnavailableError, StorageUnavailableError
+from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import b64u
 from unibus.errors import ForbiddenError, NotFoundError
 from unibus.model.bodies import RoomAccept, RoomArchive, RoomLeave
@@ -174,6 +176,33 @@ async def test_only_admin_can_purge_immediately(scenario: Scenario) -> None:
     entry = (await scenario.node.audit.read(0, 1000))[-1]
     assert (entry.actor, entry.action, entry.target) == (user("ada"), "room.purge", scenario.solo.id)
     await purger.purge(identity("ada").device, scenario.solo.id)  # idempotent
+
+
+async def test_purge_outlasts_its_request_and_is_audited_once(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_started = asyncio.Event()
+    may_finish = asyncio.Event()
+    purge_at_once = scenario.messages.purge_room
+
+    async def purge_slowly(room: str) -> int:
+        count = await purge_at_once(room)
+        has_started.set()
+        await may_finish.wait()
+        return count
+
+    monkeypatch.setattr(scenario.messages, "purge_room", purge_slowly)
+    purger = scenario.purger()
+    await scenario.revoke("eve")
+    request = asyncio.create_task(purger.purge(identity("ada").device, scenario.solo.id))
+    await has_started.wait()
+    await cancel_tasks(request)  # as by the request's timeout
+    retry = asyncio.create_task(purger.purge(identity("ada").device, scenario.solo.id))
+    await asyncio.sleep(0.2)  # lets the call get as far as it can
+    may_finish.set()
+    await retry
+    purges = [entry.details for entry in await scenario.node.audit.read(0, 1000) if entry.action == "room.purge"]
+    assert purges == [{"messages": 5, "blob_bytes": 100}]
 
 
 async def test_purge_is_retried_after_broker_outage(scenario: Scenario) -> None:

@@ -92,7 +92,7 @@ async def _deny(button: Button, feed: RoomFeed, changes: Changes) -> None:
 
 async def _reply(message: Message, text: str, feed: RoomFeed, changes: Changes) -> None:
     position = await feed.send(secrets.token_hex(16), text, message, None, content_type=None, attempted=False)
-    await changes.wait_until(lambda: feed.last >= position)
+    await changes.wait_until(lambda: feed.state.position >= position)
 
 
 async def _find_alert(button: Button, feed: RoomFeed) -> Message:

@@ -1,4 +1,8 @@
-"""Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate."""
+"""Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate.
+
+A node may need many minutes before it serves a room's history. Meanwhile a *stopgap* reader follows the room from a few
+minutes ago, so that new alerts notify. Its state is never saved: once the history arrives, the room is loaded as usual.
+"""
 
 import asyncio
 import logging
@@ -8,12 +12,12 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Protocol
 
 from unibus import Blob, Client, Message, Position, RejectedFrame, Room, UnibusError
-from unibus._errors import SealedKeyInvalidError, UnreachableError
+from unibus._errors import BrokerUnavailableError, SealedKeyInvalidError, UnreachableError
 from unibus._facade import fetch_messages, verify_room_key
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.apps.pager.changes import Changes
@@ -28,6 +32,9 @@ RETRY_INTERVAL = 2.0  # seconds
 MIN_OUTAGE = 5.0  # seconds; a read that takes longer has waited for the bus
 OUTAGE_GRACE = 20.0  # seconds in which senders can ping after an outage, before they are overdue
 MAX_LOAD_TIME = 600.0  # seconds for a room's open items, without which no missed heartbeat is noticed
+MAX_REFUSED_LOAD_TIME = 3600.0  # the same, while the node keeps refusing the history or asks to wait for it
+STOPGAP_DELAY = 5.0  # seconds for the history to arrive, before the stopgap reader starts
+STOPGAP_PERIOD = timedelta(minutes=10)  # nats-server indexes this much of its store before it accepts clients
 RECENT_MESSAGES = 100
 RECENT_BYTES = 16 * 2**20
 HOSTED_RECENT_BYTES = 128 * 1024  # smaller, because every hosted user has a copy of each room
@@ -97,19 +104,27 @@ class RoomFeed:
         self.is_loaded = False
         self.lost_count = 0
         self._load_deadline = math.inf  # on the monotonic clock
-        self._reader = asyncio.create_task(self._run(), name=f"feed {room.id}")
+        self._loading_since: float | None = None  # likewise; None once the open items are loaded
+        self._reader = asyncio.create_task(self._run(self._follow), name=f"feed {room.id}")
+        self._stopgap: asyncio.Task[None] | None = None
+        self._is_stopgap_reading = False
         self._loader: asyncio.Task[None] | None = None
         self._advancer: asyncio.Task[None] | None = None
         self._saved: Summary | None = None
 
     async def close(self) -> None:
         """Stop reading and sending."""
-        await cancel_tasks(self._loader, self._advancer, self._reader, *self._sends)
+        await cancel_tasks(self._loader, self._advancer, self._reader, self._stopgap, *self._sends)
 
     @property
     def last(self) -> Position:
         """The position of the latest message."""
         return self._recent[-1].position if self._recent else self._last_evicted
+
+    @property
+    def is_following(self) -> bool:
+        """Whether `state` gets the new messages, even if the history has not arrived."""
+        return self.is_loaded or self._is_stopgap_reading
 
     @property
     def is_failing(self) -> bool:
@@ -133,11 +148,11 @@ class RoomFeed:
         """Return a message if it is among the latest, which are in memory."""
         return next((message for message in self._recent if message.id == message_id), None)
 
-    async def _run(self) -> None:
+    async def _run(self, follow: Callable[[], Awaitable[None]]) -> None:
         while True:
             try:
                 if self.room.role:
-                    await self._follow()
+                    await follow()
             except UnknownUserError:
                 return  # a revocation is permanent
             except UnibusError as error:
@@ -152,9 +167,7 @@ class RoomFeed:
 
     async def _follow(self) -> None:
         if not self.is_loaded:
-            for message in await self.history(RECENT_MESSAGES + 1):
-                self._remember(message)
-            self._reset_state(self.last)
+            await self._load_recent()
         self.is_loaded = True
         self.error = None
         self._changes.notify()
@@ -165,16 +178,75 @@ class RoomFeed:
                 self.state.add(message)
                 self._changes.notify()
 
+    async def _load_recent(self) -> None:
+        """Read the latest messages, and start loading the state. The stopgap reader runs until this has succeeded."""
+        if self._stopgap is None:
+            self._stopgap = asyncio.create_task(self._run(self._follow_without_history), name=f"stopgap {self.room.id}")
+        messages = await self._wait_for_history()
+        await cancel_tasks(self._stopgap)
+        self._stopgap = None
+        for message in messages:
+            self._remember(message)
+        self._reset_state(self.last)
+
+    async def _wait_for_history(self) -> list[Message]:
+        while True:
+            try:
+                return await self.history(RECENT_MESSAGES + 1)
+            except BrokerUnavailableError:
+                if not self._is_stopgap_reading:
+                    raise
+            self._extend_load_deadline()
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _follow_without_history(self) -> None:
+        await asyncio.sleep(STOPGAP_DELAY)
+
+        # 1. Read up to the room's end. Unlike a silent follower, this shows that the node serves the room.
+        state = RoomState(self._client, self.room, self._preferences, self._max_bytes, START)
+        state.holds_series = False  # a repeated notification is better than a missed one
+        start: datetime | Message = datetime.now(UTC) - STOPGAP_PERIOD
+        async with aclosing(self.room.messages(start, follow=False, on_rejected=self._report)) as messages:
+            async for message in messages:
+                state.add(message)
+                start = message
+
+        # 2. Notify of those messages, and of all that follow.
+        self._replace_state(state)
+        self.error = None
+        self._changes.notify()
+        end = state.position
+        self._is_stopgap_reading = True
+        try:
+            async with aclosing(self.room.messages(start, on_rejected=self._report)) as messages:
+                async for message in messages:
+                    if state.position == end:  # after a restore, the first new message may look as if it was read
+                        self._preferences.rewind(self.room.id, Position(message.position.sequence - 1, sys.maxsize))
+                    state.add(message)
+                    self._changes.notify()
+        finally:
+            self._is_stopgap_reading = False
+
+    def _replace_state(self, stand_in: RoomState) -> None:
+        if self._loader is not None:
+            self._loader.cancel()
+        stand_in.inherited_ids = self.state.unread_ids
+        self.state = stand_in
+        self._extend_load_deadline()
+
+    def _extend_load_deadline(self) -> None:
+        """Allow more time for the open items, but not for ever, or a server could hide a missed heartbeat."""
+        now = time.monotonic()
+        self._loading_since = self._loading_since or now
+        self._load_deadline = min(now + MAX_LOAD_TIME, self._loading_since + MAX_REFUSED_LOAD_TIME)
+
     def _reset_state(self, end: Position) -> None:
         """Forget what came after `end`, and use a stand-in until the whole state is loaded."""
         self._preferences.rewind(self.room.id, end)
         create_state = partial(RoomState, self._client, self.room, self._preferences, self._max_bytes, self.last)
-        self.state = create_state()
-        self._load_deadline = time.monotonic() + MAX_LOAD_TIME
+        self._replace_state(create_state())
         for message in self._recent:
             self.state.add(message)
-        if self._loader is not None:
-            self._loader.cancel()
         self._loader = asyncio.create_task(self._load_state(create_state), name=f"load {self.room.id}")
 
     async def _load_state(self, create_state: Callable[[RoomState], RoomState]) -> None:
@@ -193,6 +265,9 @@ class RoomFeed:
         """Run a step of loading. Its failure must neither stop the other step nor hold an alert back."""
         try:
             await step
+        except BrokerUnavailableError:
+            if not self.state.has_items:
+                self._extend_load_deadline()
         except UnibusError as error:
             self._warnings.report(error, self.room.name)
         except Exception:  # noqa: BLE001 - nobody would notice that alerts are held back
@@ -206,6 +281,7 @@ class RoomFeed:
             for message in page:
                 items.add(message)
         self.state.adopt_items(items)
+        self._loading_since = None
 
     async def _restore_unread(self, state: RoomState) -> None:
         """Apply the messages that the last launch left unread, and move `state` to where reading continues."""

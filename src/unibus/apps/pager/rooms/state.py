@@ -89,6 +89,8 @@ class RoomState:
         has_unread: Whether all unread messages were applied.
         holds_series: Whether the alerts up to `history_end` that have a sequence id must not notify yet. Without all
             items, nothing tells which of them are repeats.
+        inherited_ids: The unread messages of an earlier stand-in. Whether they have notified must not be forgotten
+            while this state has yet to read them.
     """
 
     def __init__(
@@ -104,6 +106,7 @@ class RoomState:
         self.has_items: bool = stand_in is not None and stand_in.has_items
         self.has_unread = False
         self.holds_series = stand_in is None
+        self.inherited_ids: frozenset[str] = stand_in.inherited_ids if stand_in else frozenset()
         self.position = START
         self._client = client
         self._room = room
@@ -121,6 +124,11 @@ class RoomState:
     def complete(self) -> bool:
         """Whether it has both all open items and all unread messages."""
         return self.has_items and self.has_unread
+
+    @property
+    def unread_ids(self) -> frozenset[str]:
+        """The ids of all messages that are kept as unread."""
+        return frozenset(entry.message.id for entry in self._unread)
 
     def add(self, message: Message) -> None:
         """Apply the room's next message."""
@@ -250,7 +258,7 @@ class RoomState:
             important=sum(not self._preferences.read_marks.has_read(entry.message) for entry in important),
             news=news,
             opened=frozenset(self._preferences.read_marks.opened.get(self._room.id, ())),
-            kept_ids=frozenset(entry.message.id for entry in self._unread),
+            kept_ids=self.unread_ids | self.inherited_ids,
             waiting=self.items.waiting(self._user, now, max_age) if is_active else [],
             items=by_key,
             gaps=gaps,

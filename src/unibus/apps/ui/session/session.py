@@ -108,7 +108,7 @@ class Session:
     def can_read(self) -> bool:
         """Whether the bus is connected, and every room that may notify is being read."""
         feeds = [feed for feed in self.feeds.values() if feed.room.role and not self._is_silent(feed)]
-        return self.is_online and all(feed.is_loaded and not feed.is_failing for feed in feeds)
+        return self.is_online and all(feed.is_following and not feed.is_failing for feed in feeds)
 
     @property
     def has_evidence(self) -> bool:

@@ -1,0 +1,191 @@
+"""New alerts notify while the node refuses readers of its history, and older alerts notify afterwards."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.bus import RunningBus, run_bus
+from tests.support.polling import eventually
+from tests.support.ui import account_of
+from unibus import Alert, Room
+from unibus._errors import BrokerUnavailableError
+from unibus.apps.pager.outlet import Outlet
+from unibus.apps.pager.preferences.deliveries import LOCAL_OUTLET
+from unibus.apps.pager.rooms import feed as feed_module
+from unibus.apps.pager.rooms.feed import RoomFeed
+from unibus.apps.ui.server import serve_ui
+from unibus.apps.ui.session.account import Account
+from unibus.apps.ui.session.session import Session
+from unibus.server.broker.consumers.manager import ConsumerManager
+from unibus.server.broker.consumers.registry import Delivery
+
+
+@dataclass
+class PeriodSince:
+    """Stands in for a `timedelta` that always reaches back to `start`."""
+
+    start: datetime
+
+    def __rsub__(self, _now: datetime) -> datetime:
+        return self.start
+
+
+class SkippingClock:
+    """The feed's clock, which a test moves `skipped` seconds ahead."""
+
+    time = staticmethod(time.time)
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.skipped = 0.0
+        monkeypatch.setattr(feed_module, "time", self)
+
+    def monotonic(self) -> float:
+        return time.monotonic() + self.skipped
+
+
+@dataclass
+class Scenario:
+    """bob sends to the room `ops`, and ada runs the pager. The node refuses deliveries from before `loaded_after`."""
+
+    bus: RunningBus
+    ops: Room
+    account: Account
+    monkeypatch: pytest.MonkeyPatch
+    loaded_after: int = 0
+    refusals: int = 0
+    sessions: list[Session] = field(default_factory=list)
+    outlets: list[Outlet] = field(default_factory=list)
+    titles: list[str] = field(default_factory=list)
+
+    @property
+    def session(self) -> Session:
+        return self.sessions[-1]
+
+    @property
+    def feed(self) -> RoomFeed:
+        return self.session.feeds[self.ops.id]
+
+    @asynccontextmanager
+    async def run_pager(self) -> AsyncIterator[None]:
+        async with serve_ui(self.account):
+            await eventually(lambda: self.ops.id in self.session.feeds)
+            self.outlets.append(Outlet(self.session, LOCAL_OUTLET, merge_interval=0))
+            yield
+
+    async def unload_history(self) -> None:
+        """Refuse readers of all messages so far, as if those were older than the stopgap's ten minutes."""
+        self.loaded_after = (await self.bus.node.broker.messages.state()).last
+        await asyncio.sleep(0.01)  # a reader's start has a resolution of a millisecond
+        self.monkeypatch.setattr(feed_module, "STOPGAP_PERIOD", PeriodSince(datetime.now(UTC)))
+
+    async def wait_for_refusals(self, count: int) -> None:
+        expected = self.refusals + count
+        await eventually(lambda: self.refusals >= expected)
+
+    async def fire(self, title: str) -> None:
+        await self.ops.send(Alert("details", title=title, priority=5, sequence_id=title, status="firing"))
+
+    def take_titles(self) -> list[str]:
+        """Return the titles of all notifications so far, including those about the system itself."""
+        self.titles += [notice.title for notice in self.outlets[-1].take()]
+        return self.titles
+
+    async def wait_for_page(self, title: str) -> None:
+        await eventually(lambda: title in self.take_titles())
+
+    async def wait_until_loaded(self) -> None:
+        await eventually(lambda: self.feed.is_loaded and self.feed.state.complete)
+
+
+@pytest.fixture(name="scenario")
+async def create_scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Scenario]:
+    create_consumer = ConsumerManager._create_consumer  # noqa: SLF001 - stands in for a node that is loading
+
+    async def refuse_history(manager: ConsumerManager, delivery: Delivery, after: int) -> dict[str, object]:
+        if delivery.room == scenario.ops.id and after < scenario.loaded_after:
+            scenario.refusals += 1
+            raise BrokerUnavailableError("the history is not loaded yet: try again")
+        return await create_consumer(manager, delivery, after)
+
+    def new_session(account: Account, **options: Any) -> Session:
+        scenario.sessions.append(Session(account, **options))
+        return scenario.session
+
+    monkeypatch.setattr("unibus.apps.ui.server.Session", new_session)
+    monkeypatch.setattr("unibus.apps.ui.session.session.REQUEST_TIMEOUT", 1.5)
+    monkeypatch.setattr(feed_module, "STOPGAP_DELAY", 0.2)
+    monkeypatch.setattr(feed_module, "RETRY_INTERVAL", 0.1)
+    async with run_bus(tmp_path / "bus", users=["ada", "bob"]) as bus, bus.connect_as("bob") as bob:
+        async with bus.connect_as("ada") as ada:
+            await (await ada.create_room("ops")).add("bob")
+        ops = await bob.room("ops")
+        scenario = Scenario(bus, ops, account_of("ada", bus.url, tmp_path), monkeypatch)
+        monkeypatch.setattr(ConsumerManager, "_create_consumer", refuse_history)
+        yield scenario
+
+
+async def ping(room: Room, seconds: int) -> None:
+    await room.send(Alert("alive", status="resolved", sequence_id="backup", expect=seconds))
+
+
+async def test_new_alerts_notify_at_once_and_missed_alerts_afterwards(scenario: Scenario) -> None:
+    async with scenario.run_pager():
+        await scenario.fire("Before the stop")
+        await ping(scenario.ops, 3600)
+        await scenario.wait_until_loaded()
+        await scenario.wait_for_page("Before the stop")
+    await scenario.fire("While it was down")
+    await scenario.unload_history()
+    await scenario.fire("Just before the start")
+    async with scenario.run_pager():
+        await scenario.wait_for_page("Just before the start")
+        await scenario.fire("New")
+        await scenario.wait_for_page("New")
+    assert scenario.titles == ["Before the stop", "Just before the start", "New"]
+
+    scenario.titles.clear()
+    scenario.monkeypatch.setattr(feed_module, "RECENT_MESSAGES", 3)
+    async with scenario.run_pager():  # the last launch must not have saved its way past the missed alert
+        await scenario.wait_for_page("New")
+        for _ in range(4):  # enough for a page of history, and so for a stand-in that lacks the alerts
+            await scenario.ops.send("chat")
+        await eventually(lambda: scenario.feed.is_loaded)
+        assert "While it was down" not in scenario.take_titles()
+        scenario.loaded_after = 0
+        await scenario.wait_until_loaded()
+        await scenario.wait_for_page("While it was down")
+        assert len(scenario.feed.summarize().waiting) == 4
+    assert [scenario.titles.count(title) for title in ("Before the stop", "Just before the start", "New")] == [0, 1, 1]
+
+
+@pytest.mark.parametrize("refused", ["all messages", "only the open items"])
+async def test_refused_history_is_an_outage_only_after_an_hour(scenario: Scenario, refused: str) -> None:
+    monkeypatch = scenario.monkeypatch
+    monkeypatch.setattr(feed_module, "RECENT_MESSAGES", 1)
+    await ping(scenario.ops, 1)
+    await scenario.unload_history()
+    if refused == "only the open items":
+        for _ in range(4):
+            await scenario.ops.send("chat")
+    clock = SkippingClock(monkeypatch)
+    async with scenario.run_pager():
+        await eventually(lambda: scenario.session.can_read)
+        clock.skipped = feed_module.MAX_LOAD_TIME + 1
+        assert scenario.feed.is_failing
+        await eventually(lambda: scenario.session.can_read)  # after the next read has given up
+        assert scenario.session.find_failure() is None
+        assert scenario.feed.is_loaded == (refused == "only the open items")
+        assert not scenario.feed.summarize().waiting
+
+        clock.skipped = feed_module.MAX_REFUSED_LOAD_TIME
+        await scenario.wait_for_refusals(7)  # more than one read's attempts
+        assert scenario.feed.is_failing
+        scenario.loaded_after = 0
+        await eventually(lambda: scenario.session.can_read and bool(scenario.feed.summarize().waiting))

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from unibus.client.messages import StartPosition, closing_of
     from unibus.client.room import (
         check_deletable,
+        follow_messages,
         ignore_requests,
         is_deleted,
         joined_at,
@@ -66,7 +67,8 @@ else:
             ),
             "unibus.client.messages": "StartPosition closing_of",
             "unibus.client.room": (
-                "check_deletable ignore_requests is_deleted joined_at sync_before_cursor verify_room_key"
+                "check_deletable follow_messages ignore_requests is_deleted joined_at sync_before_cursor "
+                "verify_room_key"
             ),
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",

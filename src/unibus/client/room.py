@@ -1066,3 +1066,15 @@ def joined_at(room: Room) -> int:
 async def verify_room_key(room: Room) -> None:
     """Raise `SealedKeyInvalidError` if this identity was given an invalid current key. The error names the sealer."""
     await room._log.get_current_key()  # noqa: SLF001 - not public API
+
+
+async def follow_messages(
+    room: Room, since: StartPosition, on_rejected: Callable[[RejectedFrame], None], on_refused: Callable[[], None]
+) -> AsyncGenerator[Message, None]:
+    """Like `Room.messages`, but call `on_refused` whenever the node tells the reader to try again."""
+    with room._open_reader(on_rejected, parse_start(since), follow=True) as reader:  # noqa: SLF001 - not public API
+        reader.on_refused = on_refused
+        async with aclosing(reader.batches()) as batches:
+            async for batch in batches:
+                for message in batch.messages:
+                    yield message

@@ -1,6 +1,7 @@
 """New alerts notify while the node refuses readers of its history, and older alerts notify afterwards."""
 
 import asyncio
+import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -85,6 +86,10 @@ class Scenario:
         await asyncio.sleep(0.01)  # a reader's start has a resolution of a millisecond
         self.monkeypatch.setattr(feed_module, "STOPGAP_PERIOD", PeriodSince(datetime.now(UTC)))
 
+    async def close_deliveries(self) -> None:
+        """Make the pager's readers reopen, as after a restart of the node."""
+        await self.bus.node.broker.disconnect(self.session.client.user_id)
+
     async def wait_for_refusals(self, count: int) -> None:
         expected = self.refusals + count
         await eventually(lambda: self.refusals >= expected)
@@ -120,6 +125,8 @@ async def create_scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> As
 
     monkeypatch.setattr("unibus.apps.ui.server.Session", new_session)
     monkeypatch.setattr("unibus.apps.ui.session.session.REQUEST_TIMEOUT", 1.5)
+    monkeypatch.setattr("unibus.client._reading.reader.MAX_REOPEN_DELAY", 0.2)
+    monkeypatch.setattr("unibus.apps.pager.rooms.loading.REOPEN_TIME", 0.4)
     monkeypatch.setattr(feed_module, "STOPGAP_DELAY", 0.2)
     monkeypatch.setattr(feed_module, "RETRY_INTERVAL", 0.1)
     async with run_bus(tmp_path / "bus", users=["ada", "bob"]) as bus, bus.connect_as("bob") as bob:
@@ -185,7 +192,31 @@ async def test_refused_history_is_an_outage_only_after_an_hour(scenario: Scenari
         assert not scenario.feed.summarize().waiting
 
         clock.skipped = feed_module.MAX_REFUSED_LOAD_TIME
-        await scenario.wait_for_refusals(7)  # more than one read's attempts
+        await scenario.wait_for_refusals(17)  # more than one read's attempts
         assert scenario.feed.is_failing
         scenario.loaded_after = 0
         await eventually(lambda: scenario.session.can_read and bool(scenario.feed.summarize().waiting))
+
+
+async def test_running_pager_leaves_a_refused_position_for_new_alerts(scenario: Scenario) -> None:
+    async with scenario.run_pager():
+        await scenario.fire("Before the restart")
+        await scenario.wait_until_loaded()
+        await scenario.wait_for_page("Before the restart")
+        scenario.loaded_after = sys.maxsize
+        await scenario.close_deliveries()
+        await scenario.wait_for_refusals(10)
+        assert scenario.feed.state.complete, "a node that refuses every reader is no reason to load the room again"
+
+        await scenario.fire("Missed")
+        await scenario.unload_history()
+        await scenario.fire("New")
+        await scenario.wait_for_page("New")
+        assert scenario.session.find_failure() is None
+        assert len(scenario.feed.summarize().waiting) == 2, "the first alert must keep its reminders"
+
+        scenario.loaded_after = 0
+        await scenario.wait_until_loaded()
+        await scenario.wait_for_page("Missed")
+        assert len(scenario.feed.summarize().waiting) == 3
+    assert scenario.titles == ["Before the restart", "New", "Missed"]

@@ -90,6 +90,8 @@ class RoomReader:
     """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to skip the frame."""
     loss_reporter: LossReporter | None = None
     """Set for a durable reader, which must also hear of the losses that the room's settings explain."""
+    on_refused: Callable[[], None] | None = None
+    """Called whenever the node answers a delivery request with "try again", which the reader then does."""
 
     def __init__(
         self,
@@ -273,7 +275,12 @@ class RoomReader:
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
         with connection.track_delivery_request() as count_answered:
             data = await inbox.wait_while_active(pending_reply, count_answered)
-        reply = parse_delivery_reply(data)
+        try:
+            reply = parse_delivery_reply(data)
+        except BrokerUnavailableError:
+            if self.on_refused is not None:
+                self.on_refused()
+            raise
         self._log_sequence = reply.log
         is_first = self._cursor.start is None
         opening = self._cursor.open(reply)

@@ -18,12 +18,18 @@ from typing import Protocol
 
 from unibus import Blob, Client, Message, Position, RejectedFrame, Room, UnibusError
 from unibus._errors import BrokerUnavailableError, SealedKeyInvalidError, UnreachableError
-from unibus._facade import fetch_messages, verify_room_key
-from unibus._util.tasks import cancel_tasks, retrieve_exception
+from unibus._facade import fetch_messages, follow_messages, verify_room_key
+from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_first
 from unibus.apps.pager.changes import Changes
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
-from unibus.apps.pager.rooms.loading import catch_up, load_items, read_backlog, read_saved
+from unibus.apps.pager.rooms.loading import (
+    catch_up,
+    load_items,
+    read_backlog,
+    read_saved,
+    wait_until_history_is_refused,
+)
 from unibus.apps.pager.rooms.state import RoomState, Summary
 from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
 
@@ -171,12 +177,25 @@ class RoomFeed:
         self.is_loaded = True
         self.error = None
         self._changes.notify()
+        refused = asyncio.Event()
+        await wait_first(self._read_new(refused.set), wait_until_history_is_refused(self.room, refused))
+        await self._unload()
+
+    async def _read_new(self, on_refused: Callable[[], None]) -> None:
         start = self._recent[-1] if self._recent else self._last_evicted
-        async with aclosing(self.room.messages(start, on_rejected=self._on_rejected)) as messages:
+        async with aclosing(follow_messages(self.room, start, self._on_rejected, on_refused)) as messages:
             async for message in messages:
                 self._remember(message)
                 self.state.add(message)
                 self._changes.notify()
+
+    async def _unload(self) -> None:
+        """Start again as at a launch. The known items stay for their reminders, but may now miss some messages."""
+        self.is_loaded = False
+        self.state.has_items = False
+        self._extend_load_deadline()
+        self._changes.notify()
+        await cancel_tasks(self._loader, self._advancer)
 
     async def _load_recent(self) -> None:
         """Read the latest messages, and start loading the state. The stopgap reader runs until this has succeeded."""
@@ -185,6 +204,10 @@ class RoomFeed:
         messages = await self._wait_for_history()
         await cancel_tasks(self._stopgap)
         self._stopgap = None
+        self._recent.clear()
+        self._recent_bytes = 0
+        self._recent_after = START
+        self._last_evicted = START
         for message in messages:
             self._remember(message)
         self._reset_state(self.last)
@@ -204,6 +227,7 @@ class RoomFeed:
 
         # 1. Read up to the room's end. Unlike a silent follower, this shows that the node serves the room.
         state = RoomState(self._client, self.room, self._preferences, self._max_bytes, START)
+        state.items = self.state.items
         state.holds_series = False  # a repeated notification is better than a missed one
         start: datetime | Message = datetime.now(UTC) - STOPGAP_PERIOD
         async with aclosing(self.room.messages(start, follow=False, on_rejected=self._report)) as messages:

@@ -15,6 +15,7 @@ from unibus.apps.pager.rooms.state import MAX_HISTORY_AGE, SavedUnread
 from unibus.errors import InvalidInputError, UnavailableError
 
 CATCH_UP_TIMEOUT = 60.0  # seconds
+REOPEN_TIME = 2.0  # seconds in which a refused follower tries again
 MAX_BACKLOG_AGE = timedelta(days=7)  # in a room that was never read; the search for open items goes as far
 WORK_SLICE = 0.01  # seconds of reading a backlog between two pauses
 PAUSE = 0.02  # seconds for which reading a backlog rests, so that pages go first
@@ -39,6 +40,24 @@ async def catch_up(room: Room, items: OpenItems, on_rejected: Callable[[Rejected
                     items.add(message)
     except TimeoutError as error:
         raise UnavailableError("cannot check heartbeats: the bus does not deliver the room's last messages") from error
+
+
+async def wait_until_history_is_refused(room: Room, refused: asyncio.Event) -> None:
+    """Return once the node keeps refusing a follower, although it serves readers of new messages.
+
+    The follower sets `refused` at each refusal. During an election or an outage, the node refuses every reader.
+    """
+    while True:
+        await refused.wait()
+        refused.clear()
+        with suppress(UnavailableError):
+            async with aclosing(room.messages("now", follow=False)) as messages:
+                await anext(messages, None)
+            await asyncio.sleep(REOPEN_TIME)  # a refusal from before that read may be under way
+            refused.clear()
+            await asyncio.sleep(REOPEN_TIME)
+            if refused.is_set():
+                return
 
 
 def read_saved(room: Room, preferences: Preferences) -> SavedUnread | None:

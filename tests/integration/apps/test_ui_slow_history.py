@@ -220,3 +220,13 @@ async def test_running_pager_leaves_a_refused_position_for_new_alerts(scenario: 
         await scenario.wait_for_page("Missed")
         assert len(scenario.feed.summarize().waiting) == 3
     assert scenario.titles == ["Before the restart", "New", "Missed"]
+
+
+async def test_missed_heartbeat_is_noticed_although_its_last_ping_is_unloaded(scenario: Scenario) -> None:
+    scenario.monkeypatch.setattr("unibus.apps.pager.rules.reminders.OVERDUE_GRACE", 0)
+    async with scenario.run_pager():
+        await scenario.wait_until_loaded()
+        await ping(scenario.ops, 1)
+        await scenario.unload_history()
+        await scenario.wait_for_page("backup is overdue")
+        assert scenario.session.can_read

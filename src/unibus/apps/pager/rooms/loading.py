@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from pydantic import ValidationError
 
 from unibus import Message, OpenItems, Position, RejectedFrame, Room
+from unibus._facade import END_OF_FRAME
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.rooms.state import MAX_HISTORY_AGE, SavedUnread
@@ -30,10 +31,12 @@ async def load_items(room: Room, preferences: Preferences) -> OpenItems:
 
 async def catch_up(room: Room, items: OpenItems, on_rejected: Callable[[RejectedFrame], None]) -> None:
     """Apply the messages up to the room's end. A reader that follows the room cannot tell silence from a stall."""
+    # The items have all messages of their last frame. To read that frame again, the node would need its old history.
+    start = Position(items.position.sequence, END_OF_FRAME)
     try:
         async with (
             asyncio.timeout(CATCH_UP_TIMEOUT),
-            aclosing(room.messages(items.position, follow=False, on_rejected=on_rejected)) as messages,
+            aclosing(room.messages(start, follow=False, on_rejected=on_rejected)) as messages,
         ):
             async for message in messages:
                 if message.position > items.position:  # that reader may have been faster

@@ -15,8 +15,9 @@ import pytest
 from tests.support.bus import RunningBus, run_bus
 from tests.support.polling import eventually
 from tests.support.ui import account_of
-from unibus import Alert, Room
+from unibus import Alert, Position, Room
 from unibus._errors import BrokerUnavailableError
+from unibus.apps.pager.buttons import press
 from unibus.apps.pager.outlet import Outlet
 from unibus.apps.pager.preferences.deliveries import LOCAL_OUTLET
 from unibus.apps.pager.rooms import feed as feed_module
@@ -230,3 +231,18 @@ async def test_missed_heartbeat_is_noticed_although_its_last_ping_is_unloaded(sc
         await scenario.unload_history()
         await scenario.wait_for_page("backup is overdue")
         assert scenario.session.can_read
+
+
+async def test_new_alert_notifies_after_a_restore_and_can_be_acknowledged(scenario: Scenario) -> None:
+    await scenario.ops.send("chat")
+    await scenario.unload_history()
+    async with scenario.run_pager():
+        await eventually(lambda: scenario.session.can_read)
+        # A node that is restored from a disk snapshot uses the positions of its lost messages again.
+        scenario.session.preferences.read_marks.mark_read(scenario.ops.id, Position(1000, 0))
+        await scenario.fire("New")
+        await eventually(lambda: scenario.feed.summarize().unread == 1)
+        [notice] = scenario.outlets[-1].take()
+        assert notice.button is not None
+        await press(notice.button, scenario.feed, scenario.session.changes)
+        assert not scenario.feed.is_loaded

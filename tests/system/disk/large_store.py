@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
@@ -12,12 +13,16 @@ from tests.support.broker.harness import (
     OTHER_ROOM,
     ROOM,
     BrokerHarness,
+    LogRecorder,
+    TablePolicy,
+    build_broker,
 )
 from tests.support.processes import trace_nats_server
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.model import subjects
 from unibus.server.broker.session import services
+from unibus.server.broker.settings.options import BrokerOptions
 
 FRAME_BYTES = 900_000
 FRAMES_PER_BLOCK = BLOCK_BYTES // FRAME_BYTES
@@ -83,3 +88,20 @@ class LargeStore(BrokerHarness):
         request = dump_json({"filter": subjects.room_messages(ROOM), "seq": 2})
         core = self.session.conns.core
         await core.publish(f"$JS.API.STREAM.PURGE.{subjects.STREAM}", request, reply=core.new_inbox())
+
+
+async def fill_store(data_dir: Path) -> None:
+    async with run_broker(data_dir) as store:
+        await store.fill()
+
+
+@asynccontextmanager
+async def run_broker(data_dir: Path, clock: Callable[[], float] = time.time) -> AsyncIterator[LargeStore]:
+    policy = TablePolicy()
+    log = LogRecorder()
+    broker = build_broker(BrokerOptions(data_dir, port=0), policy, log.logger, clock=clock)
+    await broker.start()
+    try:
+        yield LargeStore(broker, policy, log, data_dir=data_dir)
+    finally:
+        await broker.stop()

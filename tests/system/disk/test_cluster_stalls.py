@@ -28,6 +28,7 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import monitor
 from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
 from unibus.server.broker.consumers.registry import IDLE_HEARTBEAT_INTERVAL
+from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import scrubber
 from unibus.server.broker.scrub.inspection import Inspection
@@ -36,6 +37,7 @@ from unibus.server.broker.session.cluster_reads import READING_SUBJECT
 from unibus.server.broker.stream import rooms_stream
 
 pytestmark = pytest.mark.timeout(300)
+run_keeper = IndexKeeper.run
 
 
 @asynccontextmanager
@@ -56,6 +58,7 @@ async def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(rooms_stream, "DUPLICATE_WINDOW", 1)
     monkeypatch.setattr(scrubber, "inspect", lambda *_: asyncio.sleep(0, Inspection(lost=0, unreachable=())))
     monkeypatch.setattr(monitor, "STABLE_AFTER", 3.0)
+    monkeypatch.setattr(IndexKeeper, "run", lambda _: asyncio.Event().wait())
     async with run_nodes(tmp_path) as nodes:
         await nodes[0].fill()
         await asyncio.sleep(rooms_stream.DUPLICATE_WINDOW)
@@ -250,3 +253,20 @@ async def test_write_error_without_a_meta_leader_is_not_forgotten(tmp_path: Path
             await cluster.start(other)
         await eventually(lambda: node.broker.status().restarts)
         await cluster.wait_ready()
+
+
+@pytest.mark.slow
+async def test_each_node_loads_its_own_replica(nodes: list[LargeStore]) -> None:
+    for node in nodes:
+        counters = [start_counting_blocks(other.data_dir) for other in nodes]
+        keeper = node.session.index_keeper
+        assert keeper is not None
+        node.session.scope.tasks.spawn(run_keeper(keeper), "index keeper")
+        await eventually(lambda keeper=keeper: keeper.unloaded_bytes == 0)  # type: ignore[misc]
+        assert [count() >= 2 * BLOCKS - 2 for count in counters] == [other is node for other in nodes]
+
+    counters = [start_counting_blocks(node.data_dir) for node in nodes]
+    async with nodes[0].connect(nodes[0].member(ROOM)) as connection:
+        delivery = await connection.read(after=MIDDLE_FRAME - 1)
+        assert len(await delivery.bodies(2)) == 2
+    assert sum(count() for count in counters) <= 4

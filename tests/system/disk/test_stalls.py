@@ -5,7 +5,7 @@ import secrets
 import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 import nats.errors
@@ -14,9 +14,6 @@ import pytest
 from tests.support.broker.harness import (
     OTHER_ROOM,
     ROOM,
-    LogRecorder,
-    TablePolicy,
-    build_broker,
     can_connect,
 )
 from tests.support.builders import identity
@@ -29,6 +26,8 @@ from tests.system.disk.large_store import (
     FRAMES_PER_BLOCK,
     MIDDLE_FRAME,
     LargeStore,
+    fill_store,
+    run_broker,
     slow_reads,
     start_counting_blocks,
     trace_blocks,
@@ -43,11 +42,11 @@ from unibus.model import subjects
 from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
+from unibus.server.broker.indexes import keeper
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import inspection
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session import monitor, stall
-from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.snapshots import snapshot
 from unibus.server.broker.stream import frame_sizes, rooms_stream
 
@@ -56,10 +55,14 @@ MIDDLE_MESSAGE = Position(MIDDLE_FRAME, 0)
 
 @pytest.fixture(scope="module", autouse=True)
 def cold_start() -> Iterator[None]:
-    """Keep a restarted nats-server from reading its blocks, as if they were old and had been scrubbed long ago."""
+    """Keep a restarted nats-server from reading its blocks, as if they were old and had been scrubbed long ago.
+
+    No indexes are kept, as after a failure of the keeper.
+    """
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(rooms_stream, "DUPLICATE_WINDOW", 1)
         monkeypatch.setattr(Scrubber, "run", lambda *_: asyncio.Event().wait())
+        monkeypatch.setattr(keeper, "list_blocks", lambda _: {})
         yield
 
 
@@ -71,23 +74,6 @@ def short_deadlines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager, "CREATE_TIMEOUT", 1.0)
     monkeypatch.setattr(lost_replies, "REPLY_LIFETIME", 0.1)
     monkeypatch.setattr(lost_replies, "POLL_INTERVAL", 0.1)
-
-
-async def fill_store(data_dir: Path) -> None:
-    async with run_broker(data_dir) as store:
-        await store.fill()
-
-
-@asynccontextmanager
-async def run_broker(data_dir: Path) -> AsyncIterator[LargeStore]:
-    policy = TablePolicy()
-    log = LogRecorder()
-    broker = build_broker(BrokerOptions(data_dir, port=0), policy, log.logger)
-    await broker.start()
-    try:
-        yield LargeStore(broker, policy, log, data_dir=data_dir)
-    finally:
-        await broker.stop()
 
 
 @pytest.fixture(scope="module")

@@ -100,6 +100,15 @@ class ClusterStatus(Response):
     nodes: list[NodeStatus] = Field(default=[])
 
 
+class IndexStatus(Response):
+    """How much of the stored messages nats-server can search without reading them from disk."""
+
+    loading: bool = Field(default=False, description="Retention waits, and in a large store so do readers of history.")
+    loaded_bytes: int = 0
+    total_bytes: int = 0
+    problem: Reason | None = Field(default=None, description="Why the indexes are not kept, so that reads can stall.")
+
+
 class BrokerStatus(Response):
     """The state and settings that nats-server reports."""
 
@@ -122,6 +131,9 @@ class BrokerStatus(Response):
     connections: int = 0
     consumers: int = 0
     replicas: list[ReplicaStatus] = Field(default=[], description="Scrub results of every node that responds.")
+    indexes: IndexStatus | None = Field(
+        default=None, description="Null for a small store, for an external nats-server, and before 0.7."
+    )
     data_loss: str | None = Field(default=None, description="Describes lost messages, if a loss was detected.")
     tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
     write_error: SkipJsonSchema[bool] = Field(default=False, exclude=True)

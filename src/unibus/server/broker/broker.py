@@ -217,6 +217,8 @@ class Broker:
         """Apply a room's retention limits, and return whether work remains. A failure is only logged."""
         try:
             session = self.supervisor.writable()
+            if session.loading_gate.delays_retention and not session.is_short_of_space():
+                return False  # a later sweep applies the limits
             await session.scrubber.check_readable()  # what is deleted depends on the leader's replica
             return await session.retention.apply(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
@@ -256,6 +258,7 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
     if nats_status is not None:
         fields["stored_bytes"], fields["max_bytes"] = session.message_storage()
         fields["replicas"] = session.scrubber.replicas
+        fields["indexes"] = session.index_keeper.status() if session.index_keeper else None
         fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields
 

@@ -183,7 +183,11 @@ class ClusterMonitor:
         if not self._stream_created:
             options = self._options
             await rooms_stream.ensure(
-                self._conns, options.max_payload, self._cluster.replicas, keep_max_bytes=options.records
+                self._conns,
+                options.max_payload,
+                self._cluster.replicas,
+                keep_max_bytes=options.records,
+                allow_direct=True,
             )
             self._stream_created = True
         js = self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT)

@@ -66,8 +66,8 @@ class ConsumerManager:
     """The deliveries of one session. `identity` is None outside a cluster.
 
     `skip_ahead` gets a room, a sequence and the stream's state. It returns a sequence to start after that is cheaper
-    for nats-server, and from which the reader gets the same frames. `list_peers` returns the names of the other
-    nodes that are up.
+    for nats-server, and from which the reader gets the same frames. `admit` is called before each read of a room's
+    frames, and raises if that read must wait. `list_peers` returns the names of the other nodes that are up.
     """
 
     def __init__(
@@ -80,6 +80,7 @@ class ConsumerManager:
         on_delivery_rejected: DeliveryRejectedHook,
         check_replica: Callable[[str | None], Awaitable[None]],
         skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
+        admit: Callable[[str, int], Awaitable[int]],
         list_peers: Callable[[], Iterable[str]],
     ) -> None:
         self._conns = conns
@@ -91,6 +92,7 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._skip_ahead = skip_ahead
+        self._admit = admit
         self._deleter = ConsumerDeleter(conns, log, identity, list_peers)
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -260,6 +262,7 @@ class ConsumerManager:
         numbering = state.numbering
         after, response = await self._find_start(request, numbering, state.last)
         start = await self._skip_ahead(delivery.room, numbering.sequence(after), state)
+        start = await self._admit(delivery.room, start)
 
         # 2. Create the consumer.
         async with self._deleter.creating(delivery):
@@ -340,7 +343,7 @@ class ConsumerManager:
             after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
         if request.rewind is not None:
             self._open_rates.charge(request.delivery.user, REWIND_COST, asyncio.get_running_loop().time())
-            start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind)
+            start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind, self._admit)
             after = numbering.number(start)
         return after, numbering.number(last)
 

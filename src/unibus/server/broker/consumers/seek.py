@@ -4,7 +4,7 @@ JetStream reads only forwards, but it can count a room's frames after any sequen
 therefore a search over those counts, which takes a few requests however many frames other rooms have stored.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import nats.errors
 
@@ -54,11 +54,18 @@ async def find_rollback(conns: SystemConnections, sequence: int, stored_at: int,
     return min(start, sequence - 1)
 
 
-async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, rewind: Rewind) -> int:
+async def rewind_from(
+    conns: SystemConnections,
+    room: str,
+    end: int,
+    last: int,
+    rewind: Rewind,
+    admit: Callable[[str, int], Awaitable[int]],
+) -> int:
     """Go back from the sequence `end` as far as `rewind` asks, and return the sequence to start after.
 
     `last` is the sequence of the room's last frame. The result is below `end`, or 0. The distance is approximate while
-    frames are being stored or a replica lags.
+    frames are being stored or a replica lags. `admit` gets the start of each read, and may replace or refuse it.
     """
     end = min(end, last)
     if end == 0:
@@ -67,18 +74,20 @@ async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, 
     recent = None
     if rewind.frames <= MAX_MEASURED_FRAMES:
         # In a busy room, the frames just before `end` are enough. That saves the search, and reading older frames.
-        recent = await _measure(conns, room, nearest, end, rewind.frames)
+        recent = await _measure(conns, room, await admit(room, nearest), end, rewind.frames)
         if (start := trim_start(recent, rewind)) or nearest == 0 or len(recent) == rewind.frames:
             return start or nearest
-    later = await count_after(conns, room, end) if end < last else 0
+    later = await count_after(conns, room, await admit(room, end)) if end < last else 0
 
     async def count(after: int) -> int:
-        return len(recent) if recent is not None and after == nearest else await count_after(conns, room, after) - later
+        if recent is not None and after == nearest:
+            return len(recent)
+        return await count_after(conns, room, await admit(room, after)) - later
 
     start, total = await search_start(count, end, rewind.frames)
     if not 1 < total <= MAX_MEASURED_FRAMES:
         return start
-    return trim_start(await _measure(conns, room, start, end, total), rewind) or start
+    return trim_start(await _measure(conns, room, await admit(room, start), end, total), rewind) or start
 
 
 async def _measure(conns: SystemConnections, room: str, after: int, end: int, limit: int) -> list[FrameSize]:

@@ -19,6 +19,8 @@ from unibus.server.broker.connections.staleness import watch_staleness
 from unibus.server.broker.connections.traffic import watch_traffic
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.context import SessionContext
+from unibus.server.broker.indexes.keeper import IndexKeeper
+from unibus.server.broker.indexes.loading_gate import LoadingGate
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
 from unibus.server.broker.ingest.quota import MessageQuota
@@ -42,6 +44,7 @@ from unibus.server.broker.stream.room_meter import RoomMeter
 from unibus.server.broker.system_connections import SystemConnections
 
 DRAIN_TIMEOUT = 2.0
+_NEARLY_FULL_RATIO = 0.8  # below the warning in `/healthz`
 _FINAL_CHECKPOINT_TIMEOUT = 1.0
 _FINAL_PURGE_TIMEOUT = 15.0  # systemd allows 30 s for the whole shutdown
 
@@ -50,7 +53,8 @@ _FINAL_PURGE_TIMEOUT = 15.0  # systemd allows 30 s for the whole shutdown
 class NatsSession:
     """The services attached to one run of nats-server. Create it with `open_session`.
 
-    `limits` exists only if records are stored in JetStream, and `quota` only in enforce mode.
+    `limits` exists only if records are stored in JetStream, `quota` only in enforce mode, and `index_keeper` only for
+    an embedded nats-server.
     """
 
     context: SessionContext
@@ -67,6 +71,8 @@ class NatsSession:
     retention: RetentionEnforcer
     meter: RoomMeter
     scrubber: Scrubber
+    index_keeper: IndexKeeper | None
+    loading_gate: LoadingGate
     limits: StreamLimits | None
     quota: MessageQuota | None
 
@@ -102,6 +108,13 @@ class NatsSession:
         if self.limits is None:
             return self.monitor.status.stored_bytes, self.monitor.status.max_bytes
         return self.limits.used.messages, self.limits.current.messages if self.limits.current else None
+
+    def is_short_of_space(self) -> bool:
+        """Return whether the disk, the storage limit or a user's quota is nearly used up."""
+        stored_bytes, max_bytes = self.message_storage()
+        is_nearly_full = bool(max_bytes and stored_bytes > max_bytes * _NEARLY_FULL_RATIO)
+        is_disk_low = bool(self.context.reserve.problem() or self.context.backend.storage_problem())
+        return is_nearly_full or is_disk_low or bool(self.quota and self.quota.exceeded)
 
     async def drain(self) -> None:
         """Prepare a planned shutdown: record the stream's position, and let members move to another node."""
@@ -165,6 +178,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         conns, options, endpoint.name, monitor.peers, lambda: monitor.status.stored_bytes, context.loss_detector, log
     )
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
+    index_keeper = await _start_index_keeper(context, scope, conns)
+    loading_gate = LoadingGate(conns, index_keeper, refuses_readers=options.is_standalone)
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
         conns,
@@ -175,6 +190,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         context.hooks.on_delivery_rejected,
         scrubber.check_readable,
         IdleReaders(conns, options, scrubber.check_readable).skip_ahead,
+        loading_gate.admit,
         monitor.peers,
     )
     scope.on_close(consumers.close)
@@ -225,6 +241,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         retention=retention,
         meter=meter,
         scrubber=scrubber,
+        index_keeper=index_keeper,
+        loading_gate=loading_gate,
         limits=limits,
         quota=quota,
     )
@@ -260,9 +278,22 @@ async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: S
         options.max_payload,
         keep_max_bytes=options.records or options.external is not None,
         allow_batches=options.is_standalone,
+        allow_direct=options.external is None,
     )
     await context.loss_detector.check_at_start(conns)
     scope.tasks.spawn(context.loss_detector.follow(conns), "high-water mark")
+
+
+async def _start_index_keeper(
+    context: SessionContext, scope: SessionScope, conns: SystemConnections
+) -> IndexKeeper | None:
+    if context.options.external is not None:
+        return None
+    keeper = IndexKeeper(context, conns)
+    scope.on_close(keeper.close)
+    await keeper.start()
+    scope.tasks.spawn(keeper.run(), "index keeper")
+    return keeper
 
 
 async def _start_retention(

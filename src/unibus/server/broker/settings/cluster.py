@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from urllib.parse import quote
 
 from unibus._util.addresses import host_port
+from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.tls import BrokerTls
 
 ROUTE_USER = "unibus"
@@ -23,6 +24,8 @@ MAX_MISSED_PINGS = 3
 With the default of 60 to 90 s, a dead route blocks its replacement long after a partition, and a powered-off node
 appears alive. A node that hangs for 10 s or sits behind a congested link stays connected.
 """
+DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"
+"""The subject on which a daemon keeps its replica's indexes. It crosses no route, or any replica could answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +64,7 @@ class BrokerClusterOptions:
             "ping_interval": PING_INTERVAL,
             "ping_max": MAX_MISSED_PINGS,
             "authorization": {"user": ROUTE_USER, "password": self.secret, "timeout": ROUTE_TIMEOUT},
+            "permissions": {"import": {"deny": [DIRECT_GET]}, "export": {"deny": [DIRECT_GET]}},
             "routes": [f"nats-route://{login}@{host_port(host, port)}" for host, port in self.peers],
         }
         if self.tls is not None:

@@ -96,7 +96,9 @@ async def load(
     """
     is_archive = await asyncio.to_thread(_check, path, state, conns.core.server_info["version"])
     replicas = options.cluster.replicas if options.cluster else 1
-    config = rooms_stream.build_config(options.max_payload, replicas, allow_batches=options.is_standalone)
+    config = rooms_stream.build_config(
+        options.max_payload, replicas, allow_batches=options.is_standalone, allow_direct=options.external is None
+    )
     request = {
         "config": rooms_stream.with_numbering({**config, "subjects": [subject]}, state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},

@@ -23,12 +23,15 @@ _MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000 consumers, which one member's deliveries could use up."""
 
 
-def build_config(max_payload: int, replicas: int = 1, *, allow_batches: bool = False) -> dict[str, object]:
+def build_config(
+    max_payload: int, replicas: int = 1, *, allow_batches: bool = False, allow_direct: bool = False
+) -> dict[str, object]:
     """Return the stream's configuration. `max_payload` is the largest frame, in bytes.
 
-    Members read only through the daemon's consumers, so direct reads are off. So is every feature that lets a header
-    affect other messages (roll-up, TTL, schedules, counters). Deduplication lets a client retry after a lost
-    acknowledgement. Only a standalone node may `allow_batches`, because a replicated stream already shares its syncs.
+    Every feature is off that lets a header affect other messages (roll-up, TTL, schedules, counters). Deduplication
+    lets a client retry after a lost acknowledgement. Only a standalone node may `allow_batches`, because a replicated
+    stream already shares its syncs. An embedded nats-server must `allow_direct` gets, with which the daemon keeps its
+    indexes. Members and operators cannot send those requests, because they are in other accounts.
     """
     return {
         "name": STREAM,
@@ -44,7 +47,7 @@ def build_config(max_payload: int, replicas: int = 1, *, allow_batches: bool = F
         "max_msgs_per_subject": -1,
         "max_consumers": _MAX_CONSUMERS,
         "duplicate_window": DUPLICATE_WINDOW * _NANOSECONDS_PER_SECOND,
-        "allow_direct": False,
+        "allow_direct": allow_direct,
         "mirror_direct": False,
         "allow_rollup_hdrs": False,
         "allow_msg_ttl": False,
@@ -82,7 +85,13 @@ def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> boo
 
 
 async def ensure(
-    conns: SystemConnections, max_payload: int, replicas: int = 1, *, keep_max_bytes: bool, allow_batches: bool = False
+    conns: SystemConnections,
+    max_payload: int,
+    replicas: int = 1,
+    *,
+    keep_max_bytes: bool,
+    allow_batches: bool = False,
+    allow_direct: bool = False,
 ) -> None:
     """Create the stream, or update its settings. An unfinished import is left as it is.
 
@@ -92,14 +101,15 @@ async def ensure(
         replicas: The replica count of a new stream. An existing stream keeps its count, which operators can raise.
         keep_max_bytes: Preserve `max_bytes`, which `limits` or an external nats-server's operator manages.
         allow_batches: Accept the atomic batches of group commit.
+        allow_direct: Answer direct gets.
     """
+    settings = build_config(max_payload, replicas, allow_batches=allow_batches, allow_direct=allow_direct)
     config = await conns.js.stream_config(STREAM)
     if config is None:
-        await conns.js.add_stream(build_config(max_payload, replicas, allow_batches=allow_batches))
+        await conns.js.add_stream(settings)
         return
     if is_unfinished_import(config.get("subjects")):
         return
-    settings = build_config(max_payload, allow_batches=allow_batches)
     if keep_max_bytes:
         settings["max_bytes"] = config.get("max_bytes", -1)
     if differs({"metadata": {}, **config}, merged_config := merge_settings(config, settings)):

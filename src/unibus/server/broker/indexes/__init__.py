@@ -1,0 +1,1 @@
+"""Keeps the subject indexes of the message blocks in memory, so that reading one room skips the other blocks."""

@@ -1,0 +1,50 @@
+"""Lists nats-server's block files, and reads where each begins. JetStream's API does not say that.
+
+The format is that of nats-server's filestore.go. The functions block.
+"""
+
+import contextlib
+import os
+import struct
+from pathlib import Path
+from typing import NamedTuple
+
+_RECORD_HEADER = struct.Struct("<IQ")  # the record's length and its sequence, each with flags in the highest bits
+_HAS_HEADERS = 1 << 31
+_ERASED = 1 << 63
+_TOMBSTONE = 1 << 62
+_MIN_RECORD_BYTES = 30
+
+
+class BlockId(NamedTuple):
+    """A block's file is `NUMBER.blk`. A stream that is replaced uses the same numbers again."""
+
+    number: int
+    inode: int
+
+
+def list_blocks(directory: Path) -> dict[BlockId, int]:
+    """Return the size of each block in bytes. A node without a replica of the stream has no blocks."""
+    sizes = {}
+    with contextlib.suppress(FileNotFoundError), os.scandir(directory) as entries:
+        for entry in entries:
+            number = entry.name.removesuffix(".blk")
+            if number.isdecimal():
+                with contextlib.suppress(FileNotFoundError):  # deleted meanwhile
+                    sizes[BlockId(int(number), entry.inode())] = entry.stat().st_size
+    return sizes
+
+
+def read_first_sequence(directory: Path, block: BlockId) -> int:
+    """Return the sequence of a block's first message, even a deleted one. Return 0 if the block has no message."""
+    with contextlib.suppress(FileNotFoundError), (directory / f"{block.number}.blk").open("rb") as file:
+        while len(header := file.read(_RECORD_HEADER.size)) == _RECORD_HEADER.size:
+            length, sequence = _RECORD_HEADER.unpack(header)
+            length &= ~_HAS_HEADERS
+            sequence &= ~_ERASED
+            if length < _MIN_RECORD_BYTES:  # the block is damaged
+                break
+            if sequence and not sequence & _TOMBSTONE:  # a tombstone names a message of an earlier block
+                return int(sequence)
+            file.seek(length - _RECORD_HEADER.size, os.SEEK_CUR)
+    return 0

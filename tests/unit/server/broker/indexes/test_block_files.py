@@ -1,0 +1,40 @@
+"""Finding where a block file begins."""
+
+import struct
+from pathlib import Path
+
+import pytest
+
+from unibus.server.broker.indexes.block_files import list_blocks, read_first_sequence
+
+TOMBSTONE = 1 << 62
+ERASED = 1 << 63
+
+
+def record(sequence: int, length: int = 30, flags: int = 0) -> bytes:
+    return struct.pack("<IQ", length | flags, sequence).ljust(length, b"\0")
+
+
+@pytest.mark.parametrize(
+    ("content", "expected"),
+    [
+        (record(7) + record(8), 7),
+        (record(2 | TOMBSTONE) + record(0 | ERASED, 300, flags=1 << 31) + record(9), 9),
+        (record(7 | ERASED), 7),
+        (record(2 | TOMBSTONE), 0),
+        (b"", 0),
+        (record(7)[:5], 0),
+        (bytes(100), 0),
+    ],
+    ids=["message", "skipped records", "erased", "only a tombstone", "empty", "torn", "zeros"],
+)
+def test_first_sequence(tmp_path: Path, content: bytes, expected: int) -> None:
+    (tmp_path / "12.blk").write_bytes(content)
+    (tmp_path / "index.db").write_bytes(b"not a block")
+    ((block, size),) = list_blocks(tmp_path).items()
+    assert (block.number, size) == (12, len(content))
+    assert read_first_sequence(tmp_path, block) == expected
+
+
+def test_missing_replica_has_no_blocks(tmp_path: Path) -> None:
+    assert list_blocks(tmp_path / "missing") == {}

@@ -14,8 +14,8 @@ def command(context: click.Context, cli: CliContext) -> None:
     """Find out why this machine cannot use the bus.
 
     Checks DNS, TLS, HTTP, the clock, your identity, your state file and both NATS transports of each node, and says
-    how to fix what fails. Exits with status 1 if a node cannot be used. One working transport is enough. More than 2 GB
-    of stored messages cause only a warning.
+    how to fix what fails. Exits with status 1 if a node cannot be used. One working transport is enough. A store that
+    is too large causes only a warning.
 
     The command also fails if a gateway is down. It checks the gateway on this machine, and any gateway whose room
     `gateway-heartbeat` you are in. On a machine that runs `unibus serve`, the command fails if the server's self-test

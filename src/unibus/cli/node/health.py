@@ -12,7 +12,7 @@ from unibus.cli.output import examples, print_json, print_line, sanitize, with_g
 from unibus.model.sizes import format_size, pluralize
 
 if TYPE_CHECKING:
-    from unibus.model.api.health import BrokerStatus, Health, StoreStatus
+    from unibus.model.api.health import BrokerStatus, Health, IndexStatus, StoreStatus
 
 _ACCESS = {
     "enforce": "authenticated users, limited to their rooms (enforce)",
@@ -83,6 +83,8 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
                 else ""
             )
             yield "messages", ", ".join(filter(None, [usage, _describe_durability(broker)]))
+        if broker.indexes and (state := _describe_indexes(broker.indexes)):
+            yield "history", state
         address = f"{broker.kind} nats-server {broker.version} on {broker.listen}"
         yield (
             "broker",
@@ -106,6 +108,14 @@ def _describe_tls(health: "Health") -> str:
     if health.tls:
         return f"ends at the proxy; the node has its own, until {health.tls_expires}"
     return f"ends at the proxy; cleartext from there, {'on loopback' if health.loopback_only else 'over the network'}"
+
+
+def _describe_indexes(indexes: "IndexStatus") -> str:
+    if indexes.problem:
+        return f"reading old messages can stall the bus, because {indexes.problem}"
+    if indexes.loading:
+        return f"loading, {format_size(indexes.loaded_bytes)} of {format_size(indexes.total_bytes)} done"
+    return ""
 
 
 def _describe_durability(status: "StoreStatus | BrokerStatus") -> str:

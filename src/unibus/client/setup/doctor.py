@@ -39,6 +39,7 @@ from unibus.model.sizes import format_size
 CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket", "storage")
 TIMEOUT = 5.0
 LARGE_STORE_BYTES = 2 * 10**9  # a slow disk takes almost a minute to read this much
+LARGE_INDEXED_STORE_BYTES = 25 * 10**9  # for a single node that keeps its indexes: a fleet's week, with a margin
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the node its forwarded address with --nats-advertise",
     "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
@@ -88,7 +89,7 @@ async def _run_checks(
             if isinstance(health, BriefHealth):
                 health = await api.get_health(node)
                 yield _check_http(node, health)  # replaces the earlier result
-            yield check_storage(health.broker.stored_bytes)
+            yield check_storage(health)
             replica = LogReplica(api, TrustStore(), bus, identity.device)
             directory = await replica.sync_directory()
             state_check = await _check_state(api, state, bus, identity.device)
@@ -161,19 +162,28 @@ def check_clock(node_time: float | None, now: float) -> Check:
     return Check("clock", "fail" if skew > MAX_CLOCK_SKEW else "warn", f"{detail}; enable NTP on both machines")
 
 
-def check_storage(stored_bytes: int | None) -> Check:
+def check_storage(health: Health) -> Check:
     """Warn if the bus stores so many messages that reading them can stall all senders."""
+    stored_bytes = health.broker.stored_bytes
+    indexes = health.broker.indexes
     if stored_bytes is None:
         return Check("storage", "skip", "the node does not report the size of its messages")
     detail = f"the bus stores {format_size(stored_bytes)} of messages"
-    if stored_bytes <= LARGE_STORE_BYTES:
+    if indexes and indexes.problem:
+        return Check("storage", "warn", f"{detail}, and reading them can stall every room, because {indexes.problem}")
+    if indexes and health.cluster is None:
+        limit = LARGE_INDEXED_STORE_BYTES
+        risk = "which is more than was tested, and a restart or a backup can take hours"
+    else:
+        limit = LARGE_STORE_BYTES
+        risk = "so a crash, a purge or a read of old messages can stall every room"
+    if stored_bytes <= limit:
         return Check("storage", "ok", detail)
     return Check(
         "storage",
         "warn",
-        f"{detail}, so a crash or a read of old messages can stall every room; as an admin, find the largest room "
-        "with unibus room list --all, and give that room an age limit (unibus room retention ROOM --age 12h) "
-        "or a separate bus (docs/how-to/second-bus.md)",
+        f"{detail}, {risk}; as an admin, find the largest room with unibus room list --all, and give that room a "
+        "shorter age limit (unibus room retention ROOM --age AGE) or a separate bus (docs/how-to/second-bus.md)",
     )
 
 

@@ -18,6 +18,7 @@ from unibus.client._config.identity_file import state_path
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.setup.doctor import check_storage
 from unibus.crypto.heads import Head
+from unibus.model.api.health import BrokerStatus, ClusterStatus, Health, IndexStatus
 from unibus.model.records import DIRECTORY, room_log
 
 
@@ -124,4 +125,21 @@ def test_large_store_is_only_a_warning(ada: CliUser, room: str) -> None:
 
 @pytest.mark.parametrize(("size", "status"), [(None, "skip"), (0, "ok"), (2 * 10**9, "ok"), (2 * 10**9 + 1, "warn")])
 def test_store_is_large_above_two_gigabytes(size: int | None, status: str) -> None:
-    assert check_storage(size).status == status
+    assert check_storage(Health(status="ok", broker=BrokerStatus(stored_bytes=size))).status == status
+
+
+@pytest.mark.parametrize(
+    ("gigabytes", "indexes", "cluster", "status"),
+    [
+        (23, IndexStatus(), None, "ok"),
+        (23, IndexStatus(loading=True), None, "ok"),
+        (26, IndexStatus(), None, "warn"),
+        (3, IndexStatus(), ClusterStatus(name="trio"), "warn"),
+        (1, IndexStatus(problem="the indexes would need more memory"), None, "warn"),
+    ],
+)
+def test_only_a_single_node_that_keeps_its_indexes_may_store_a_week(
+    gigabytes: int, indexes: IndexStatus, cluster: ClusterStatus | None, status: str
+) -> None:
+    broker = BrokerStatus(stored_bytes=gigabytes * 10**9, indexes=indexes)
+    assert check_storage(Health(status="ok", broker=broker, cluster=cluster)).status == status

@@ -250,5 +250,5 @@ def _describe(error: Exception) -> str:
     if isinstance(error, nats.errors.NoRespondersError):
         return "this node's replica answers no direct gets: wait until it has caught up, and upgrade every node"
     if isinstance(error, BrokerUnavailableError):
-        return f"cannot load the indexes: {error.message}"
-    return f"cannot load the indexes ({type(error).__name__}): check this machine's load and disk"
+        return f"the indexes cannot be loaded: {error.message}"
+    return f"the indexes cannot be loaded ({type(error).__name__}): check this machine's load and disk"

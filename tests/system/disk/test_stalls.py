@@ -18,6 +18,7 @@ from tests.support.broker.harness import (
 )
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
+from tests.support.clients import tail
 from tests.support.internals import context_of
 from tests.support.polling import eventually
 from tests.system.disk.large_store import (
@@ -34,6 +35,7 @@ from tests.system.disk.large_store import (
 )
 from unibus import Position, connect
 from unibus._util.tasks import cancel_tasks
+from unibus.cli.node.health import summary_rows
 from unibus.client._reading import inbox
 from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.crypto.encoding import dump_json
@@ -42,7 +44,7 @@ from unibus.model import subjects
 from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
-from unibus.server.broker.indexes import keeper
+from unibus.server.broker.indexes import block_files, keeper, loading_gate
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import inspection
 from unibus.server.broker.scrub.scrubber import Scrubber
@@ -350,6 +352,31 @@ async def test_timeouts_say_that_the_node_is_busy(bus: RunningBus) -> None:
         with pytest.raises(UnavailableError, match=r"may .*stored"):
             await room.send("late")
     assert read_error.value.code == "broker-unavailable"
+
+
+async def test_reader_waits_for_the_loading_or_says_why_it_gives_up(
+    bus: RunningBus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keeper, "list_blocks", block_files.list_blocks)
+    monkeypatch.setattr(loading_gate, "MAX_UNGATED_BYTES", 0)
+    run_keeper = keeper.IndexKeeper.run
+    monkeypatch.setattr(keeper.IndexKeeper, "run", lambda _: asyncio.sleep(0))
+    await restart(bus)
+    health = await bus.node.health.report()
+    assert health.status == "ok"
+    assert dict(summary_rows(health))["history"].startswith("loading, 0 bytes of")
+
+    async with connect(bus.url, identity("ada"), timeout=2) as ada, tail(await ada.room("quiet")) as follower:
+        room = await ada.room("quiet")
+        await room.send("new")
+        with pytest.raises(UnavailableError, match="the node is loading its message history"):
+            await room.history()
+        assert follower.texts == []
+
+        session = bus.node.broker.supervisor.running()
+        assert session.index_keeper is not None
+        session.scope.tasks.spawn(run_keeper(session.index_keeper), "index keeper")
+        assert await follower.wait_for(3) == ["first", "middle", "new"]
 
 
 async def test_unreadable_block_is_not_taken_for_an_empty_room(bus: RunningBus) -> None:

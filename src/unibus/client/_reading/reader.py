@@ -121,6 +121,7 @@ class RoomReader:
         self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
         self._received_at = 0.0  # arrival time of the current frame
+        self._refusal = ""  # why the node told the latest delivery request to try again
         self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
         # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
         self._unreadable_epochs: set[object] = set()
@@ -225,6 +226,8 @@ class RoomReader:
 
     def _timeout_error(self) -> BrokerUnavailableError:
         failure = f"the room could not be read for {self._context.api.timeout:g} s"
+        if self._refusal and not self._connections.last_error:
+            return BrokerUnavailableError(f"{failure}: {self._refusal}")
         if self._inbox.is_node_busy and not self._connections.last_error:
             return BrokerUnavailableError(f"{failure}, because the node is busy reading stored messages: try again")
         return BrokerUnavailableError(self._connections.diagnose(failure))
@@ -258,6 +261,7 @@ class RoomReader:
 
         This is not an `asynccontextmanager`, because a stopping event loop closes async generators in arbitrary order.
         """
+        self._refusal = ""
         finished = self._context.finished_deliveries
         previous_token = self._token or (finished.pop() if finished else None)
         token = b64u(secrets.token_bytes(16))
@@ -277,7 +281,8 @@ class RoomReader:
             data = await inbox.wait_while_active(pending_reply, count_answered)
         try:
             reply = parse_delivery_reply(data)
-        except BrokerUnavailableError:
+        except BrokerUnavailableError as error:
+            self._refusal = error.message
             if self.on_refused is not None:
                 self.on_refused()
             raise

@@ -168,8 +168,8 @@ class IdempotentSender:
                 return await read
         except TimeoutError:
             failure = (
-                f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key "
-                "(the bus is unavailable, or the last hour's messages take too long to download)"
+                f"cannot read the room within {self._keys.timeout:g} s to look for the idempotency key (the bus is "
+                "unavailable or still loading its history, or the last hour's messages take too long to download)"
             )
             raise BrokerUnavailableError(Advice(failure, Remedy.RESEND_WITH_KEY)) from None
 

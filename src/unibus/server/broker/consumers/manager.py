@@ -342,8 +342,9 @@ class ConsumerManager:
         if request.time is not None:
             after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
         if request.rewind is not None:
-            self._open_rates.charge(request.delivery.user, REWIND_COST, asyncio.get_running_loop().time())
             start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind, self._admit)
+            # A refused rewind is not charged, or its retries would use up the rate of the user's other readers.
+            self._open_rates.charge(request.delivery.user, REWIND_COST, asyncio.get_running_loop().time())
             after = numbering.number(start)
         return after, numbering.number(last)
 

@@ -145,7 +145,8 @@ async def test_settings_in_a_snapshot_have_no_effect(files: Files, tmp_path: Pat
     async with temporary_nats(options, tmp_path / "restarted") as server:
         config = await server.conns.js.stream_config(STREAM)
     assert config is not None
-    assert not rooms_stream.differs(config, rooms_stream.build_config(options.max_payload, allow_batches=True))
+    expected = rooms_stream.build_config(options.max_payload, allow_batches=True, allow_direct=True)
+    assert not rooms_stream.differs(config, expected)
     assert not config.keys() & settings.keys()
 
 

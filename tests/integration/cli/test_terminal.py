@@ -156,6 +156,12 @@ def test_health_omits_unknown_durability() -> None:
     assert "messages" not in screen
 
 
+@pytest.mark.parametrize(("engine", "in_sync"), [("sqlite", False), ("kv", True)])
+def test_health_suggests_init_for_a_store_that_is_known_to_be_empty(engine: str, in_sync: bool) -> None:
+    health = Health(status="degraded", in_sync=in_sync, store=StoreStatus(engine=engine))
+    assert "run unibus init" in dict(summary_rows(health))["users"]
+
+
 def test_degraded_health_exits_with_1(tmp_path: Path) -> None:
     authority = LocalCA(tmp_path / "pki")
     chain, key = authority.server(expires_in=timedelta(days=6))

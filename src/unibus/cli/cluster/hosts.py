@@ -19,7 +19,7 @@ from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.context import CLUSTER_REQUEST_TIMEOUT, CliContext, pass_cli, run
 from unibus.cli.output import examples, format_table, print_note, repeat_in_advice, sanitize, with_global_options
 from unibus.cli.users.profile import print_enrollment
-from unibus.errors import ConstraintError
+from unibus.errors import ConstraintError, UnavailableError
 
 if TYPE_CHECKING:
     from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
@@ -254,6 +254,8 @@ def _finish_up(cli: CliContext, runner: "ClusterRunner", admin: str | None) -> N
     print_warnings(tuple(faults))
     url = ",".join(report.url for report in reports)
     ca = runner.base / CLIENT_CA.certificate
+    if not any(report.health and report.health.is_loaded for report in reports):
+        raise UnavailableError("no node has loaded the bus yet: repeat this command")
     initialized = any(report.health and report.health.initialized for report in reports)
     if admin is not None and initialized:
         save = f"unibus --url {shell_quote(url)} --ca {shell_quote(ca)} profile save default"

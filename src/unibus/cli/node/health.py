@@ -60,7 +60,9 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     for reason in health.reasons:
         yield "", reason
     yield "node", f"{health.node}, version {health.full_version}, up for {format_duration(health.uptime_seconds)}"
-    if not health.initialized:
+    if not health.is_loaded:
+        yield "users", "unknown until this node has loaded the bus; this does not mean that data is lost"
+    elif not health.initialized:
         yield "users", with_global_options("none yet: run unibus init HANDLE to create the first admin")
         yield "", NO_DATA_ADVICE
     durability_known = store.durable or store.engine != "kv" or broker.ready  # KV durability depends on the broker
@@ -79,7 +81,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
         if broker.jetstream:
             usage = (
                 f"{format_size(broker.stored_bytes or 0)} of {format_size(broker.max_bytes)}"
-                if broker.max_bytes
+                if broker.max_bytes and health.is_loaded
                 else ""
             )
             yield "messages", ", ".join(filter(None, [usage, _describe_durability(broker)]))
@@ -90,7 +92,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
             "broker",
             f"{address}, {pluralize(broker.connections, 'connection')}, {pluralize(broker.restarts, 'restart')}",
         )
-    if health.blobs.max_bytes:
+    if health.blobs.max_bytes and health.is_loaded:
         yield "blobs", f"{format_size(health.blobs.stored_bytes)} of {format_size(health.blobs.max_bytes)}"
     for user in health.heavy_users or ():
         yield "heavy", f"{user.handle}: {format_size(user.stored_bytes)} of {format_size(user.max_bytes)} in records"

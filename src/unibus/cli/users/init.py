@@ -12,7 +12,7 @@ from unibus._errors import describe_os_error
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples
 from unibus.cli.users.profile import print_enrollment
-from unibus.errors import ConstraintError, ForbiddenError, KeyStoreError
+from unibus.errors import ConstraintError, ForbiddenError, KeyStoreError, UnavailableError
 
 
 def read_bootstrap_token(path: Path) -> str:
@@ -38,13 +38,16 @@ def read_bootstrap_token(path: Path) -> str:
 
 
 def _diagnose_missing_token(cli: CliContext) -> None:
-    """Raise an error that explains a missing bootstrap token, if one of the two usual causes applies.
+    """Raise an error that explains a missing bootstrap token, if one of the usual causes applies.
 
-    Either the node is not running, or the bus already has an admin, and the node has deleted the used token.
+    The node is not running or has not loaded the bus, or the bus has an admin and the node has deleted the used token.
     """
     profile = _facade.draft_profile(cli.profile_name, **cli.overrides)
     with suppress(ForbiddenError):  # a proxy hides the health report
-        if run(_facade.fetch_health(profile.url, REQUEST_TIMEOUT, _facade.tls_context_for(profile))).initialized:
+        health = run(_facade.fetch_health(profile.url, REQUEST_TIMEOUT, _facade.tls_context_for(profile)))
+        if not health.is_loaded:
+            raise UnavailableError(f"the node at {profile.url} cannot tell yet whether it has a bus: see unibus health")
+        if health.initialized:
             raise ConstraintError(
                 f"the bus at {profile.url} already has its first admin: "
                 "run unibus whoami to see if that is you, or else ask an admin for an invite"

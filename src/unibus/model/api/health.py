@@ -192,7 +192,10 @@ class Health(Response):
     build: str = Field(default="unknown", description="A digest of the code that the daemon started with.")
     uptime_seconds: float = 0.0
     time: float | None = Field(default=None, description="The node's clock, in Unix seconds.")
-    initialized: bool = Field(default=False, description="The bus has its first admin.")
+    initialized: bool = Field(
+        default=False,
+        description="The bus has its first admin. With the KV store, false is certain only if `in_sync`.",
+    )
     bus_auth: AuthMode | UnknownValue = Field(
         default="unknown", description="`unknown` if nats-server runs another configuration."
     )
@@ -218,6 +221,14 @@ class Health(Response):
     def full_version(self) -> str:
         """The node's version and build id, for display."""
         return f"{self.version} (build {self.build})"
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the node is known to have loaded the bus. Otherwise `initialized` and the stored bytes say nothing.
+
+        A node loads SQLite before it listens, but the KV store only once its cluster has a quorum.
+        """
+        return self.initialized or self.in_sync or self.store.engine == "sqlite"
 
     @property
     def availability_problem(self) -> str | None:

@@ -162,7 +162,6 @@ def _start_maintenance(
         if state.options.cluster is not None and state.peers.is_clock_in_sync():
             await state.audit.record_clock_correction()
 
-    totals = metrics.totals
     check_current = state.cache.check_current
     erasures = ErasureSweeper(
         state.store, broker, broker.messages.state, check_current, state.data_dir.path / ERASURES_FILE
@@ -170,7 +169,7 @@ def _start_maintenance(
     for name, coroutine in {
         "data directory watch": state.data_dir.watch(),
         "event loop monitor": report_loop_lag(metrics.loop_lag.set),
-        "storage metrics": report_usage(state.store, lambda name, value: totals[name].set(value)),
+        "storage metrics": report_usage(state.store, metrics.set_total),
         "claim pruning": run_periodically(
             lambda: state.store.prune_claims(int(time.time())), "cannot prune expired nonces"
         ),

@@ -7,7 +7,7 @@ stays in memory.
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 
 from aiohttp import web
@@ -51,24 +51,24 @@ class _StateCollector(Collector):
         data_dir: DataDir,
         damage: DamageTracker,
         get_health: Callable[[], Awaitable[Health]],
+        totals: Mapping[str, float],
     ) -> None:
         self._directory = directory
+        self._totals = totals
         self._data_dir = data_dir
         self._damage = damage
         self._get_health = get_health
         self._metrics: list[Metric] = []
 
     async def refresh(self, *, tls_proxy: bool) -> None:
-        directory = self._directory
         health = await self._get_health()
         damaged = bool(self._damage.summary or health.broker.data_loss)
         self._metrics = [
-            _gauge("users", "Active users.", len(directory.users) - len(directory.revoked)),
-            _gauge("directory_records", "Records in the directory.", directory.head.sequence),
+            *(_content_metrics(self._directory, self._totals, health) if health.is_loaded else ()),
             _gauge("data_damaged", "Whether stored data is known to be damaged or lost.", damaged),
             *_health_metrics(health.model_copy(update={"tls_proxy": tls_proxy})),
             *_broker_metrics(health.broker),
-            *_blob_metrics(health.blobs),
+            *_quota_metrics(health.blobs),
             *await asyncio.to_thread(_disk_metrics, self._data_dir),
         ]
 
@@ -121,15 +121,24 @@ def _broker_metrics(broker: BrokerStatus) -> Iterator[Metric]:
     yield _gauge("broker_up", "Whether nats-server is ready.", broker.ready)
     yield _gauge("broker_connections", "Open member connections.", broker.connections)
     yield _gauge("broker_consumers", "Active member consumers.", broker.consumers)
-    yield _gauge("broker_stored_bytes", "Bytes that nats-server stores.", broker.stored_bytes)
     yield _gauge("broker_max_bytes", "The storage limit of nats-server.", broker.max_bytes)
     yield CounterMetricFamily("unibus_broker_restarts", "Restarts of nats-server.", broker.restarts)
 
 
-def _blob_metrics(blobs: BlobStatus) -> Iterator[Metric]:
+def _content_metrics(directory: Directory, totals: Mapping[str, float], health: Health) -> Iterator[Metric]:
+    """Yield what the bus stores. All of it would be zero on a node that has not loaded the bus."""
+    blobs = health.blobs
+    yield _gauge("users", "Active users.", len(directory.users) - len(directory.revoked))
+    yield _gauge("rooms", "Rooms, including archived ones.", totals.get("rooms"))
+    yield _gauge("records", "Records in the directory and all rooms.", totals.get("records"))
+    yield _gauge("directory_records", "Records in the directory.", directory.head.sequence)
+    yield _gauge("broker_stored_bytes", "Bytes that nats-server stores.", health.broker.stored_bytes)
     yield _gauge("blob_bytes", "Quota usage of all blobs and uploads.", blobs.stored_bytes)
-    yield _gauge("blob_max_bytes", "The blob quota for all users together.", blobs.max_bytes)
     yield _gauge("blob_largest_user_bytes", "The highest blob quota usage of an active user.", blobs.largest_user_bytes)
+
+
+def _quota_metrics(blobs: BlobStatus) -> Iterator[Metric]:
+    yield _gauge("blob_max_bytes", "The blob quota for all users together.", blobs.max_bytes)
     yield _gauge("blob_max_user_bytes", "The blob quota per user.", blobs.max_user_bytes)
 
 
@@ -175,10 +184,7 @@ class Metrics:
         for error in _FRAME_ERRORS:  # rate() would miss the first rejection of a series that does not start at 0
             self._rejected_frames.labels(error.code)
         self._state: _StateCollector | None = None
-        self.totals = {
-            "rooms": self.gauge("rooms", "Rooms, including archived ones."),
-            "records": self.gauge("records", "Records in the directory and all rooms."),
-        }
+        self._totals: dict[str, float] = {}
 
     def counter(self, name: str, description: str, *labels: str) -> Counter:
         """Register the counter `unibus_<name>_total`."""
@@ -196,8 +202,12 @@ class Metrics:
         get_health: Callable[[], Awaitable[Health]],
     ) -> None:
         """Export the node's current state at every scrape."""
-        self._state = _StateCollector(directory, data_dir, damage, get_health)
+        self._state = _StateCollector(directory, data_dir, damage, get_health, self._totals)
         self.registry.register(self._state)
+
+    def set_total(self, name: str, value: float) -> None:
+        """Set the number of `rooms` or `records`, which has no sample until it has been counted."""
+        self._totals[name] = value
 
     def count_stored_frame(self, size: int, seconds: float) -> None:
         """Count a frame of `size` bytes that took `seconds` to store."""

@@ -2,7 +2,7 @@
 
 import re
 
-from unibus.model.api.health import ClusterStatus, Health, NodeStatus, StreamStatus
+from unibus.model.api.health import BrokerStatus, ClusterStatus, Health, NodeStatus, StoreStatus, StreamStatus
 from unibus.server.http.routes.status import render_status
 
 
@@ -14,9 +14,19 @@ def test_degraded_cluster_is_described_and_escaped() -> None:
         nodes=[NodeStatus(name=name, alive=False, last_seen_seconds=130, version=None, draining=None)],
     )
     page = render_status(Health(status="degraded", reasons=[name], node=name, cluster=cluster))
-    for text in ("This node is degraded", "<li>&lt;script&gt;", "Behind: &lt;", "Down for 2 minutes", "unibus init"):
+    for text in ("This node is degraded", "<li>&lt;script&gt;", "Behind: &lt;", "Down for 2 minutes"):
         assert text in page
     assert name not in page
+
+
+def test_only_a_node_that_has_loaded_its_store_suggests_a_new_bus() -> None:
+    waiting = Health(status="degraded", store=StoreStatus(engine="kv"), broker=BrokerStatus(stored_bytes=0))
+    page = render_status(waiting)
+    assert "not loaded yet" in page
+    assert "unibus init" not in page
+    assert "0 bytes" not in page
+    assert "unibus init" in render_status(waiting.model_copy(update={"in_sync": True}))
+    assert "unibus init" in render_status(Health(status="degraded", store=StoreStatus(engine="sqlite")))
 
 
 def test_page_is_passive_and_links_are_relative() -> None:

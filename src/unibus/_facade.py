@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     )
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import parse_urls
+    from unibus.client._reading.lag import Lag, measure_lag, save_interval
     from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+    from unibus.client._state.cursors import list_cursors
     from unibus.client.client import (
         connect_early,
         is_link_slow,
@@ -61,7 +63,9 @@ else:
             "unibus.client._attention.questions": "is_late",
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "parse_urls",
+            "unibus.client._reading.lag": "Lag measure_lag save_interval",
             "unibus.client._sending.batching": "MAX_MESSAGE_BYTES",
+            "unibus.client._state.cursors": "list_cursors",
             "unibus.client.client": (
                 "connect_early is_link_slow recovery_sealing_key reuse_logs shareable_url watch_logs"
             ),

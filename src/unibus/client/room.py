@@ -345,7 +345,7 @@ class Room:
         cursor = None if durable is None else DurableCursor(state_path, self.id, durable, self._sync_output)
         async with cursor or nullcontext():
             if cursor is not None:
-                start = cursor.bookmark or start
+                start = cursor.resume(start)
             async with aclosing(self._read(start, cursor, on_rejected, on_rollback, follow=follow)) as frames:
                 async for messages in frames:
                     for message in messages:

@@ -23,6 +23,7 @@ from unibus.cli.output import (
     sanitize,
     with_global_options,
 )
+from unibus.cli.rooms.cursors import cursors
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.invite import parse_duration
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
@@ -41,6 +42,9 @@ def command() -> None:
     ROOM is a name or an id. A name refers only to a room that you created, accepted, or were added to by an admin.
     @bob is your direct room with bob.
     """
+
+
+command.add_command(cursors)
 
 
 def _to_json(room: "Room") -> dict[str, object]:

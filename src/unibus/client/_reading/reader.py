@@ -120,7 +120,7 @@ class RoomReader:
         self._decryptor = FrameDecryptor(context, room, self._validator)
         self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
-        self._received_at = 0.0  # arrival time of the current frame
+        self._received_at = 0.0  # arrival time of the current frame or idle notice
         self._refusal = ""  # why the node told the latest delivery request to try again
         self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
         # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
@@ -161,7 +161,8 @@ class RoomReader:
                     if isinstance(event, DeliveredFrame):
                         yield Batch(messages=await self._process_with_retry(event))
                     if self.loss_reporter is not None:
-                        await self.loss_reporter.record_processed(event, self._retention)
+                        age = time.monotonic() - self._received_at
+                        await self.loss_reporter.record_processed(event, self._retention, age)
                     if self._cursor.step(event):
                         return
         finally:
@@ -314,6 +315,7 @@ class RoomReader:
         watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
         try:
             if self._cursor.is_at_end(state.last_sequence):
+                self._received_at = time.monotonic()
                 yield Idle(state.last_sequence)  # without waiting for the consumer's idle heartbeat
             while True:
                 started_at = self._clock()

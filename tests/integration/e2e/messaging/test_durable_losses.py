@@ -1,9 +1,10 @@
-"""A durable reader is told of the messages that it will never get, and a reader that keeps up is never warned."""
+"""A durable reader is told of the messages that it will never get. A reader that keeps up has no warning and no lag."""
 
 import asyncio
 import json
 import time
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,8 @@ import pytest_asyncio
 from tests.support.bus import RunningBus
 from tests.support.polling import eventually
 from unibus import Room
-from unibus.client._reading import losses
+from unibus.client._reading import losses, reader
+from unibus.client._reading.lag import Lag, measure_lag
 from unibus.client._sending import sealer
 from unibus.client._state import cursors
 from unibus.client.messages import RejectedFrame
@@ -56,6 +58,10 @@ class Scenario:
     async def apply_size_limit(self) -> None:
         await self.room.set_retention(max_age=None, max_bytes=None)
         await self.room.set_retention(max_age=None, max_bytes=MAX_BYTES)
+
+    def measure_lag(self) -> Lag:
+        (cursor,), _ = cursors.list_cursors(self.state)
+        return measure_lag(cursor.read_until, MAX_AGE, time.time() + self.elapsed)
 
     @property
     def cursor_path(self) -> Path:
@@ -138,6 +144,53 @@ async def test_a_reader_that_falls_behind_the_age_limit_is_warned(scenario: Scen
     assert counts == [0, 0, 1, 0]
 
 
+async def test_a_report_of_loss_does_not_look_like_catching_up(scenario: Scenario) -> None:
+    await scenario.room.set_retention(max_age=MAX_AGE, max_bytes=None)
+    await scenario.run_reader()
+    await scenario.send_separately(0, 1)
+    scenario.elapsed += MAX_AGE + 1
+    _, (_report,) = await scenario.run_reader(limit=1)
+    assert scenario.measure_lag().is_behind
+    await scenario.run_reader()
+    assert scenario.measure_lag() == Lag(0, is_behind=False)
+
+
+async def test_a_reader_that_is_never_idle_shows_no_lag(scenario: Scenario) -> None:
+    scenario.elapsed = -MAX_AGE
+    await scenario.run_reader()
+    scenario.elapsed = 0
+    assert scenario.measure_lag().is_behind
+    await scenario.send_separately(0, 1)
+    await scenario.run_reader(limit=1)
+    assert scenario.measure_lag() == Lag(0, is_behind=False)
+
+
+async def test_a_new_reader_that_fails_on_its_first_message_has_not_caught_up(scenario: Scenario) -> None:
+    await scenario.room.send("first")
+    async with scenario.bus.connect_as("bob", scenario.state) as bob:
+        room = await bob.room(scenario.room.id)
+        async with aclosing(room.messages("start", durable="log")) as messages:
+            await anext(messages)
+    assert scenario.measure_lag() == Lag(None, is_behind=True)
+
+
+async def test_a_reader_that_is_stuck_on_a_live_message_is_behind(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node says that nothing is pending with each live frame, even if the frame then waits in the reader."""
+    later = SimpleNamespace(time=time.time, monotonic=lambda: time.monotonic() + scenario.elapsed)
+    monkeypatch.setattr(reader, "time", later)
+    await scenario.run_reader()
+    async with scenario.bus.connect_as("bob", scenario.state) as bob:
+        room = await bob.room(scenario.room.id)
+        await scenario.room.send("first")
+        async for message in room.messages(durable="log", limit=2):
+            if message.text == "first":
+                await scenario.room.send("second")
+                scenario.elapsed += 0.6 * MAX_AGE
+    assert scenario.measure_lag().is_behind
+
+
 async def test_a_frame_that_was_stored_late_and_has_expired_is_reported(
     scenario: Scenario, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -170,6 +223,7 @@ async def test_an_idle_follower_saves_that_it_has_kept_up(scenario: Scenario) ->
         scenario.elapsed += 0.8 * MAX_AGE
         moved_at = time.time() + scenario.elapsed
         await eventually(lambda: json.loads(scenario.cursor_path.read_text())["caught_up_at"] >= moved_at)
+        assert scenario.measure_lag() == Lag(0, is_behind=False)
         follower.cancel()
         await asyncio.wait([follower])
     scenario.elapsed += 0.8 * MAX_AGE
@@ -181,7 +235,7 @@ async def test_the_cursor_of_an_older_release_is_not_warned(scenario: Scenario) 
     await scenario.room.send("first")
     await scenario.run_reader()
     members = json.loads(scenario.cursor_path.read_text())
-    del members["caught_up_at"]
+    del members["caught_up_at"], members["read_until"]
     scenario.cursor_path.write_text(json.dumps(members))
     scenario.elapsed += 2 * MAX_AGE
     assert await scenario.run_reader() == ([], [])

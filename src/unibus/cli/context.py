@@ -18,6 +18,7 @@ from unibus import _facade
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import defer_interrupt, pause_gc
+from unibus.errors import UnibusError
 
 if TYPE_CHECKING:
     import ssl
@@ -70,6 +71,17 @@ class CliContext:
     def url(self) -> str:
         """The node URLs, separated by commas."""
         return self.profile.url
+
+    @property
+    def fallback_urls(self) -> list[str]:
+        """The cluster's other nodes, for a diagnosis if the profile's nodes fail. An explicit URL has none."""
+        if self.overrides["url"] is not None:
+            return []
+        saved = _facade.parse_urls(self.url)
+        try:
+            return _facade.known_node_urls(self.profile)[len(saved) :]
+        except UnibusError:  # a diagnosis must not depend on the state file, which `unibus doctor` checks
+            return []
 
     @property
     def identity_path(self) -> Path:

@@ -140,6 +140,11 @@ def note_hosts(room: "Room") -> None:
         print_note(f"{sanitize(room.name)}: {line}")
 
 
+def note_replaced_node() -> None:
+    """Print to standard error what to do if a profile's node is dead, while other nodes of its cluster work."""
+    print_note("if your profile names a node that was replaced, run unibus profile save --url URL")
+
+
 def wants_json() -> bool:
     """Return whether --json was passed. Works even if argument parsing failed."""
     arguments = sys.argv[1:]

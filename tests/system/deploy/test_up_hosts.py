@@ -148,7 +148,8 @@ def test_migration_guide(operator: Operator) -> None:
     printed = operator.run_ok(export.splitlines()[-1]).stdout.split()[-1]
 
     def run(block: str) -> None:
-        operator.run_ok("set -e\n" + block.replace("n1.example", "10.88.0.1").replace("THE-PRINTED-VALUE", printed))
+        script = re.sub(r"n(\d)\.example", r"10.88.0.\1", block)
+        operator.run_ok("set -e\n" + script.replace("THE-PRINTED-VALUE", printed))
 
     run(start_import)
     journal = "journalctl --unit membershipd-cluster"

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
@@ -120,7 +121,7 @@ async def test_running_server_moves_to_three_nodes(tmp_path: Path) -> None:
         await cluster.wait_for(lambda health: health["status"] == "ok" and health["initialized"], timeout=TIMEOUT)
         shutil.copy(cluster.ca, server.shell.home / "ca.crt")
         await household.run(copy_ca)
-        await household.run(save.replace("https://n1.example:8470", cluster["n1"].url))
+        await household.run(re.sub(r"https://n1\.example\S+", cluster.urls(), save))
 
         async with household.running():
             assert "node" not in server.pids()

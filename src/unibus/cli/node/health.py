@@ -8,7 +8,8 @@ import click
 from unibus._errors import NO_DATA_ADVICE
 from unibus._util.text import format_duration
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
-from unibus.cli.output import examples, print_json, print_line, sanitize, with_global_options
+from unibus.cli.output import examples, note_replaced_node, print_note, sanitize, with_global_options
+from unibus.errors import UnibusError
 from unibus.model.sizes import format_size, pluralize
 
 if TYPE_CHECKING:
@@ -33,22 +34,35 @@ def command(context: click.Context, cli: CliContext, *, brief: bool) -> None:
     Exits with status 1 if the node is degraded. Needs an identity only for a node behind a proxy. With an admin's
     identity, the command also names the users who have used more than half of their quota of records.
 
+    If none of the profile's nodes responds, the command names them, shows the report of another node of their cluster,
+    and exits with status 1. With --url, only those nodes are asked.
+
     `unibus doctor` checks this machine's connection, and `unibus verify` checks all stored data.
     """
     from unibus.client._http.health import add_admin_details, fetch_health, fetch_public_health
+    from unibus.client._http.nodes import format_url, parse_urls
+
+    saved = [format_url(node) for node in parse_urls(cli.url)]
+    urls = [*saved, *cli.fallback_urls]
+
+    def skip(url: str, error: UnibusError) -> None:
+        urls.remove(url)
+        print_note(sanitize(error.message))
 
     if brief:
-        _, report = run(fetch_public_health(cli.url, REQUEST_TIMEOUT, cli.tls))
+        _, report = run(fetch_public_health(",".join(urls), REQUEST_TIMEOUT, cli.tls, skip))
         cli.print_result({"status": report.status, "time": report.time}, report.status)
-        context.exit(0 if report.status == "ok" else 1)
-    health = run(fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity))
-    health = run(add_admin_details(health, cli.url, REQUEST_TIMEOUT, cli.tls, cli.load_identity))
-    if cli.json:
-        print_json(health.model_dump(mode="json"))
     else:
-        for name, value in summary_rows(health):
-            print_line(f"{name:10}{sanitize(value)}")
-    context.exit(0 if health.status == "ok" else 1)
+        report = run(
+            fetch_health(",".join(urls), REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity, on_skip=skip)
+        )
+        report = run(add_admin_details(report, ",".join(urls), REQUEST_TIMEOUT, cli.tls, cli.load_identity))
+        rows = (f"{name:10}{sanitize(value)}" for name, value in summary_rows(report))
+        cli.print_result(report.model_dump(mode="json"), *rows)
+    if urls[0] not in saved:
+        note_replaced_node()
+        context.exit(1)
+    context.exit(0 if report.status == "ok" else 1)
 
 
 def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:

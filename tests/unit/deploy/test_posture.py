@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row, select_learned
+from unibus.deploy.hosts.posture import HEADER, NodeReport, describe_unchecked, find_faults, format_row, select_learned
 from unibus.model.api.health import Health
 
 HEALTHY: dict[str, Any] = {
@@ -119,3 +119,22 @@ def test_nodes_behind_a_proxy_are_left_out_while_the_cluster_is_healthy() -> Non
     hidden = [NodeReport(f"https://{name}:8470", None, "no answer") for name in "abc"]
     assert select_learned([node("a")], hidden) == []
     assert select_learned([node("a", status="degraded")], hidden) == hidden
+
+
+def members(*, alive: str, dead: str = "") -> dict[str, object]:
+    common = {"last_seen_seconds": 0, "version": None, "draining": None}
+    return {"name": "unibus", "nodes": [{"name": name, "alive": name in alive, **common} for name in alive + dead]}
+
+
+def test_running_member_without_a_report_is_named() -> None:
+    reports = [node(name, cluster=members(alive="abc", dead="d")) for name in "ab"]
+    (unchecked,) = describe_unchecked(reports)
+    assert unchecked.startswith("c is a member of the cluster, but was not checked")
+    assert describe_unchecked([*reports, node("c")]) == []
+
+
+def test_old_address_is_left_out_once_every_member_has_responded() -> None:
+    a, b, c = (node(name, cluster=members(alive="abc")) for name in "abc")
+    old = NodeReport("https://old-c:8470", None, "no answer")
+    assert select_learned([a], [b, old]) == [b, old]
+    assert select_learned([a], [b, old, c]) == [b, c]

@@ -12,8 +12,17 @@ from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll, up
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
-from unibus.cli.output import examples, format_table, print_json, print_line, print_note, repeat_in_advice, sanitize
-from unibus.errors import InvalidInputError
+from unibus.cli.output import (
+    examples,
+    format_table,
+    note_replaced_node,
+    print_json,
+    print_line,
+    print_note,
+    repeat_in_advice,
+    sanitize,
+)
+from unibus.errors import InvalidInputError, UnibusError
 
 if TYPE_CHECKING:
     from unibus.deploy.hosts.posture import NodeReport
@@ -86,45 +95,35 @@ def remove(cli: CliContext, node: str) -> None:
 def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, require_ha: bool) -> None:
     """Compare the health and security settings of all nodes.
 
-    Takes node URLs or a nodes.env file. By default, checks the node at --url and the other nodes that it has told this
-    client about.
+    Takes node URLs or a nodes.env file. By default, checks the node at --url and all other nodes that the cluster
+    advertises, or has told this client about.
 
     Exits with status 1 if a node is unreachable or degraded, has no quorum, has other settings than the rest, or does
     not enforce authentication, ACLs and TLS. Versions may differ. Needs an identity only for a node behind a proxy.
 
+    Names each running member of the cluster that was not checked. With --require-ha, that is a failure.
+
     Warns of a node without --public-url, because clients cannot learn of that node and fail over to it.
     """
-    import asyncio
-
-    from unibus.client._http.health import fetch_health
     from unibus.deploy.hosts.posture import (
         HEADER,
-        NodeReport,
+        describe_unchecked,
         find_availability_problem,
         find_faults,
         find_warnings,
         format_row,
     )
-    from unibus.errors import UnibusError
 
-    tls = cli.tls
-
-    async def probe(url: str) -> NodeReport:
-        try:
-            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls, load_identity=cli.load_identity))
-        except UnibusError as error:
-            return NodeReport(url, None, error.message)
-
-    async def probe_all(urls: list[str]) -> list[NodeReport]:
-        return await asyncio.gather(*(probe(url) for url in urls))
-
-    reports = run(probe_all(_resolve_urls(nodes or tuple(_facade.known_node_urls(cli.profile)))))
-    reports = reports if nodes else _select_for_profile(cli, reports)
+    reports = run(_probe(cli, _resolve_urls(nodes)) if nodes else _probe_cluster(cli))
     problems = find_faults(reports)
     warnings = find_warnings(reports)
     availability_problem = find_availability_problem(reports)
     if require_ha and availability_problem:
         problems.append(availability_problem)
+    if require_ha:
+        problems += describe_unchecked(reports)
+    else:
+        warnings += describe_unchecked(reports)
     if cli.json:
         for node in reports:
             print_json(
@@ -145,16 +144,43 @@ def posture(context: click.Context, cli: CliContext, nodes: tuple[str, ...], *, 
     context.exit(1 if problems else 0)
 
 
-def _select_for_profile(cli: CliContext, reports: "list[NodeReport]") -> "list[NodeReport]":
-    """Return the reports to show, given those of the profile's own nodes followed by those of the learned nodes."""
-    from unibus.client._http.nodes import parse_urls
-    from unibus.deploy.hosts.posture import select_learned
+async def _probe(cli: CliContext, urls: list[str]) -> "list[NodeReport]":
+    """Fetch the health of the nodes at `urls`, all at once."""
+    import asyncio
 
-    count = len(parse_urls(cli.url))
-    configured = reports[:count]
-    learned = select_learned(configured, reports[count:])
+    from unibus.client._http.health import fetch_health
+    from unibus.deploy.hosts.posture import NodeReport
+
+    tls = cli.tls
+
+    async def probe(url: str) -> NodeReport:
+        try:
+            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls, load_identity=cli.load_identity))
+        except UnibusError as error:
+            return NodeReport(url, None, error.message)
+
+    return await asyncio.gather(*(probe(url) for url in urls))
+
+
+async def _probe_cluster(cli: CliContext) -> "list[NodeReport]":
+    """Fetch the health of the profile's own nodes, followed by that of the cluster's other nodes."""
+    from unibus.client._http.health import fetch_advertised_urls
+    from unibus.client._http.nodes import format_url, merge_nodes, parse_urls
+    from unibus.deploy.hosts.posture import describe_unchecked, select_learned
+
+    own_nodes = parse_urls(cli.url)
+    known = _facade.known_node_urls(cli.profile)
+    reports = await _probe(cli, known)
+    # The state file lacks the nodes that have joined, or come back, since this client last connected.
+    for url in [report.url for report in reports if report.health]:
+        if describe_unchecked(reports):
+            advertised = merge_nodes(own_nodes, await fetch_advertised_urls(url, REQUEST_TIMEOUT, cli.tls))
+            asked = {report.url for report in reports}
+            reports += await _probe(cli, [new for new in map(format_url, advertised) if new not in asked])
+    configured = reports[: len(own_nodes)]
+    learned = select_learned(configured, reports[len(own_nodes) :])
     if any(node.is_ok for node in learned) and not all(node.health for node in configured):
-        print_note("if your profile names a node that was replaced, run unibus profile save --url URL")
+        note_replaced_node()
     return configured + learned
 
 

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from unibus.model.api.health import Health
+from unibus.model.api.health import Health, NodeStatus
 
 HEADER = ("node", "status", "auth", "acl", "tls", "routes", "store", "replicas", "leader", "quorum", "lag", "version")
 
@@ -64,12 +64,27 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
 def select_learned(configured: Sequence[NodeReport], learned: Sequence[NodeReport]) -> list[NodeReport]:
     """Return the reports from advertised addresses that add to those from a profile's own addresses.
 
-    A profile may know a node by another name, or through a proxy behind which no node can be reached directly.
+    A profile may know a node by another name, or through a proxy behind which no node can be reached directly. An
+    address that does not respond is a replaced node's, if every member has responded at another address.
     """
     if all(node.is_ok for node in configured) and not any(node.health for node in learned):
         return []
+    everyone = [*configured, *learned]
+    members = {member.name for member in _list_members(everyone)}
+    if members and members <= {node.name for node in everyone}:
+        learned = [node for node in learned if node.health]
     names = {node.name for node in configured}
     return [node for node in learned if node.name not in names]
+
+
+def describe_unchecked(nodes: Sequence[NodeReport]) -> list[str]:
+    """Describe each running member of the cluster that has no report. The other nodes report a member that is down."""
+    running = {member.name for member in _list_members(nodes) if member.alive}
+    return [
+        f"{name} is a member of the cluster, but was not checked: "
+        "pass nodes.env or all nodes' URLs, on a machine that can reach them"
+        for name in sorted(running - {node.name for node in nodes})
+    ]
 
 
 def find_faults(nodes: Sequence[NodeReport]) -> list[str]:
@@ -87,6 +102,12 @@ def find_warnings(nodes: Sequence[NodeReport]) -> list[str]:
     """List what is a fault only in some setups. Behind a load balancer, for example, a node needs no URL of its own."""
     problems = (node.health.failover_problem for node in nodes if node.health)
     return list(dict.fromkeys(filter(None, problems)))
+
+
+def _list_members(nodes: Sequence[NodeReport]) -> list[NodeStatus]:
+    """Return the cluster's members as each node sees them, so that a name can appear several times."""
+    clusters = [node.health.cluster for node in nodes if node.health and node.health.cluster]
+    return [member for cluster in clusters for member in cluster.nodes]
 
 
 def _node_faults(report: NodeReport) -> Iterator[str]:

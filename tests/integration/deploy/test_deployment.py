@@ -139,6 +139,7 @@ def test_fresh_node_in_used_cluster_requires_quorum() -> None:
 def test_unreachable_host_is_assumed_to_have_data() -> None:
     remote = {name: EMPTY for name in NAMES if name != "homer"}
     assert "homer is unreachable over ssh" in plan_error(remote, {})
+    assert "'Replace a dead node'" in plan_error(remote, {})
     assert "magnus: the cluster lacks quorum" in plan_error(remote, {}, only=("magnus",))
 
 

@@ -16,6 +16,7 @@ from unibus.deploy.hosts.health import HealthCheckResult, can_lose, describe_dam
 from unibus.errors import ForbiddenError
 
 DOWNTIME_ADVICE = "run unibus cluster up --yes --allow-downtime, which restarts all nodes together"
+DEAD_HOST_ADVICE = "if a host is gone for good, see 'Replace a dead node' in deploy/cluster/README.md"
 
 
 class StepKind(StrEnum):
@@ -70,6 +71,7 @@ def plan(
             continue
         if node.name not in remote:
             reasons.append(f"{node.name} is unreachable over ssh: fix it, or select the other nodes with --node")
+            reasons.append(DEAD_HOST_ADVICE)
             continue
         facts = remote[node.name]
         if not (node_steps := _plan_node(node, desired, facts)):

@@ -11,7 +11,7 @@ from unibus.deploy.cluster import layout
 from unibus.deploy.cluster.host_facts import DATA_DIR, HostFacts
 from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.deploy.hosts import remote, rollout
-from unibus.deploy.hosts.deployment import DeployStep
+from unibus.deploy.hosts.deployment import DEAD_HOST_ADVICE, DeployStep
 from unibus.deploy.hosts.health import HealthCheckResult, fetch_node_health
 from unibus.errors import ForbiddenError
 
@@ -45,7 +45,9 @@ class ClusterRunner:
         facts, errors = remote.collect_facts(self.cluster, self.ssh, remote.run)
         if errors:
             reasons = "; ".join(f"{name}: {error}" for name, error in errors.items())
-            raise UnreachableError(f"{reasons}; every host must accept ssh, and sudo unless as root, without a prompt")
+            raise UnreachableError(
+                f"{reasons}; every host must accept ssh, and sudo unless as root, without a prompt; {DEAD_HOST_ADVICE}"
+            )
         return facts
 
     def fetch_health(self) -> dict[str, HealthCheckResult]:

@@ -1,9 +1,10 @@
 """Runs every command of the runbook verbatim against test hosts.
 
 The hosts use the runbook's example addresses. Each test covers one section and checks that it ran all of that
-section's commands. The tests depend on running in order.
+section's commands. The tests that use the fixture `operator` depend on running in order.
 """
 
+import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -95,6 +96,11 @@ def serial(operator: Operator, name: str) -> str:
     """Return the serial number of a node's HTTPS certificate."""
     connect = f"openssl s_client -connect {ADDRESSES[name].public}:8470 </dev/null 2>/dev/null"
     return operator.run_ok(f"{connect} | openssl x509 -noout -serial").stdout
+
+
+def replica_counts(operator: Operator) -> list[int]:
+    streams = json.loads(operator.run_ok("unibus --json health").stdout)["cluster"]["streams"]
+    return [stream["replicas"] for stream in streams.values()]
 
 
 def test_prerequisites(operator: Operator) -> None:
@@ -264,3 +270,55 @@ def test_scale_replicas(operator: Operator) -> None:
     health = operator.run_ok("unibus --json health").stdout.replace(" ", "")
     assert '"ha":true' in health
     assert '"replicas":3' in health
+
+
+@pytest.mark.timeout(1800)
+def test_add_nodes(source: Path, tmp_path: Path) -> None:
+    addresses = {f"n{number}": HostAddresses(f"192.0.2.{number}", f"10.9.0.{number}") for number in range(1, 6)}
+    rows = [f"NODE={name} {host.public} {host.wireguard} root /opt/unibus" for name, host in addresses.items()]
+
+    def prepare_edit(nodes: int, replicas: int) -> None:
+        (tmp_path / "edited").write_text("\n".join(["CLUSTER_NAME=trial", f"KV_REPLICAS={replicas}", *rows[:nodes]]))
+
+    with Hosts(tmp_path / "hosts", addresses) as hosts:
+        operator = Operator(tmp_path, source, hosts)
+        operator.copy_release(source)
+        operator.environment["PATH"] += f":{operator.checkout}/.venv/bin"
+        operator.environment["EDITOR"] = f"cp {tmp_path}/edited"
+        prepare_edit(nodes=2, replicas=1)
+        operator.run_ok("$EDITOR deploy/cluster/nodes.local.env && unibus cluster up --yes --admin ada")
+        operator.run_ok("unibus room create ops && unibus send ops 'on two nodes'")
+        stored = operator.run_ok("unibus --json blob put ops LICENSE").stdout
+
+        with section(operator, "Add a node") as run:
+            prepare_edit(nodes=3, replicas=1)
+            run("$EDITOR deploy/cluster/nodes.local.env")
+            steps = host_steps(run("unibus cluster up --yes"))
+            assert [step for step in steps if "start" in step] == ["n3 start", "n1 restart", "n2 restart"]
+            run("unibus cluster scale --replicas 3")
+            prepare_edit(nodes=3, replicas=3)
+            run("$EDITOR deploy/cluster/nodes.local.env")
+            run("unibus cluster up --yes")
+            assert run("unibus cluster posture --require-ha").count("enforce") == 3
+            assert replica_counts(operator) == [3, 3, 3]
+            operator.run_ok("unibus send ops 'on three nodes'")
+
+            prepare_edit(nodes=5, replicas=3)
+            run("$EDITOR deploy/cluster/nodes.local.env")
+            run("unibus cluster up --yes")
+            run("unibus cluster scale --replicas 5")
+            prepare_edit(nodes=5, replicas=5)
+            run("$EDITOR deploy/cluster/nodes.local.env")
+            run("unibus cluster up --yes")
+            assert run("unibus cluster posture --require-ha").count("enforce") == 5
+            assert replica_counts(operator) == [5, 5, 5]
+        assert "cannot lower" in operator.run_error("unibus cluster scale --replicas 3")
+
+        # Only the nodes that were added remain, and the profile names none of them.
+        hosts.destroy("n1")
+        hosts.destroy("n2")
+        operator.run_ok("unibus send ops 'on the new nodes'")
+        messages = operator.run_ok("unibus --json tail ops --since start --limit 3").stdout.splitlines()
+        assert [json.loads(line)["text"] for line in messages] == ["on two nodes", "on three nodes", "on the new nodes"]
+        operator.run_ok(f"unibus blob get ops {json.loads(stored)['blob']} ~/copy && cmp LICENSE ~/copy")
+        assert "Replace a dead node" in operator.run_error("unibus cluster up --yes")

@@ -18,7 +18,7 @@ def literals(path: Path) -> dict[str, set[str]]:
     by_title: dict[str, set[str]] = {}
     for node in ast.walk(ast.parse(path.read_text())):
         match node:
-            case ast.With(items=[ast.withitem(ast.Call(ast.Name("section"), [_, ast.Constant(str(title))]))]):
+            case ast.With(items=[ast.withitem(ast.Call(ast.Name("section"), [_, ast.Constant(str(title))])), *_]):
                 by_title[title] = {
                     text for child in ast.walk(node) if isinstance(text := getattr(child, "value", None), str)
                 }

@@ -6,7 +6,9 @@ section's commands. The tests that use the fixture `operator` depend on running 
 
 import json
 import re
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -101,6 +103,33 @@ def serial(operator: Operator, name: str) -> str:
 def replica_counts(operator: Operator) -> list[int]:
     streams = json.loads(operator.run_ok("unibus --json health").stdout)["cluster"]["streams"]
     return [stream["replicas"] for stream in streams.values()]
+
+
+@contextmanager
+def keep_sending(operator: Operator) -> Iterator[None]:
+    """Send numbered messages meanwhile. Then assert that each send succeeded, and was stored once."""
+    stop = threading.Event()
+    sent: list[str] = []
+
+    def send() -> None:
+        while not stop.wait(3):
+            sent.append(f"number {len(sent)}")
+            operator.run_ok(f"unibus send load '{sent[-1]}'")
+
+    operator.run_ok("unibus room create load")
+    with ThreadPoolExecutor(1) as pool:
+        sending = pool.submit(send)
+        try:
+            yield
+        finally:
+            stop.set()
+    sending.result()
+    assert read_texts(operator, "load") == sent
+
+
+def read_texts(operator: Operator, room: str) -> list[str]:
+    lines = operator.run_ok(f"unibus --json tail {room} --since start --no-follow").stdout.splitlines()
+    return [json.loads(line)["text"] for line in lines]
 
 
 def test_prerequisites(operator: Operator) -> None:
@@ -290,7 +319,7 @@ def test_add_nodes(source: Path, tmp_path: Path) -> None:
         operator.run_ok("unibus room create ops && unibus send ops 'on two nodes'")
         stored = operator.run_ok("unibus --json blob put ops LICENSE").stdout
 
-        with section(operator, "Add a node") as run:
+        with section(operator, "Add a node") as run, keep_sending(operator):
             prepare_edit(nodes=3, replicas=1)
             run("$EDITOR deploy/cluster/nodes.local.env")
             steps = host_steps(run("unibus cluster up --yes"))
@@ -318,7 +347,6 @@ def test_add_nodes(source: Path, tmp_path: Path) -> None:
         hosts.destroy("n1")
         hosts.destroy("n2")
         operator.run_ok("unibus send ops 'on the new nodes'")
-        messages = operator.run_ok("unibus --json tail ops --since start --limit 3").stdout.splitlines()
-        assert [json.loads(line)["text"] for line in messages] == ["on two nodes", "on three nodes", "on the new nodes"]
+        assert read_texts(operator, "ops") == ["on two nodes", "on three nodes", "on the new nodes"]
         operator.run_ok(f"unibus blob get ops {json.loads(stored)['blob']} ~/copy && cmp LICENSE ~/copy")
         assert "Replace a dead node" in operator.run_error("unibus cluster up --yes")

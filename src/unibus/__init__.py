@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     from unibus.client.messages import SendOptions as SendOptions
     from unibus.client.outages import retry_outages as retry_outages
     from unibus.client.room import Room as Room
+    from unibus.client.spool.spool import Spool as Spool
+    from unibus.client.spool.spool import spool as spool
     from unibus.client.values import Device as Device
     from unibus.client.values import Retention as Retention
     from unibus.client.values import User as User
@@ -76,6 +78,7 @@ else:
             "unibus.client.messages": "Attachable Message Payload Position Receipt RejectedFrame SendOptions",
             "unibus.client.outages": "retry_outages",
             "unibus.client.room": "Room",
+            "unibus.client.spool.spool": "Spool spool",
             "unibus.client.values": "Device Retention User",
             "unibus.crypto.identity": "Identity",
             "unibus.errors": "UnibusError",

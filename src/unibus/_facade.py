@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from unibus.client.setup.bootstrap import create_bus
     from unibus.client.setup.join import redeem_token
     from unibus.client.setup.provisioning import ensure_member, ensure_room, ensure_user
+    from unibus.client.spool.spool import SpoolTotals, observe_spool_room, pipe_to_spool, spool_totals
     from unibus.crypto.identity import IdentityKeys
     from unibus.crypto.invites import DecodedToken, read_token
     from unibus.crypto.recovery import read_recovery_code
@@ -77,6 +78,7 @@ else:
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",
             "unibus.client.setup.provisioning": "ensure_member ensure_room ensure_user",
+            "unibus.client.spool.spool": "SpoolTotals observe_spool_room pipe_to_spool spool_totals",
             "unibus.client._config.identity_file": "load_identity new_identity",
             "unibus.client._config.profiles": (
                 "draft_profile known_node_urls profile_to_json resolve_profile tls_context_for"

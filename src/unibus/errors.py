@@ -30,6 +30,7 @@ __all__ = [
     "RequestDeclinedError",
     "RequestError",
     "RollbackError",
+    "SpoolError",
     "TooLargeError",
     "UnavailableError",
     "UnibusError",
@@ -262,6 +263,13 @@ class CursorInUseError(UnibusError):
 
     code = "cursor-in-use"
     title = "Cursor In Use"
+
+
+class SpoolError(UnibusError):
+    """A spool's file is full, damaged, unsafe or cannot be written. Provisional."""
+
+    code = "spool"
+    title = "Spool Error"
 
 
 class JobError(UnibusError):

@@ -21,6 +21,7 @@ from datetime import datetime
 from functools import wraps
 from operator import attrgetter
 from pathlib import Path
+from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
 
 import unibus
@@ -31,6 +32,7 @@ from unibus._util.iterators import fail_after_interrupt
 from unibus._util.tasks import cancel_tasks
 from unibus.client._logs.listing import InvalidRoomHandler
 from unibus.client.messages import Payload, SignalPayload, StartPosition
+from unibus.client.spool.spool import spool_totals
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.api.damage import ProgressHandler
 
@@ -46,8 +48,10 @@ __all__ = [
     "Queue",
     "Request",
     "Room",
+    "Spool",
     "WorkOptions",
     "connect",
+    "spool",
 ]
 
 _STOP_POLL_INTERVAL = 0.05  # seconds
@@ -543,19 +547,61 @@ class Client(_Wrapper[unibus.Client]):
         self._thread.close()
 
 
+class Spool(_Wrapper[unibus.Spool]):
+    """A `unibus.Spool` whose methods block. Create it with `spool`, and again after a fork. Provisional."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            if not self._thread.closed:  # closing the thread would limit the wait, and hide its errors
+                self._thread.run(self._thread.stack.__aexit__(kind, error, traceback))
+        finally:
+            self._thread.close()
+
+    stall_reason: str | None = _attribute()
+
+    send = _blocking(unibus.Spool.send)
+
+    def count_waiting(self) -> int:
+        """Count the messages in the file; see `unibus.Spool.count_waiting`."""
+        final_count = spool_totals(self._aio).waiting
+        return self._thread.run(self._aio.count_waiting()) if final_count is None else final_count
+
+    def close(self) -> None:
+        """Wait for the saved messages and close the file, as the end of a `with` block does. Idempotent."""
+        self.__exit__(None, None, None)
+
+
+def _open_in_thread(context: AbstractAsyncContextManager[A], wrap: Callable[[LoopThread, A], T]) -> T:
+    thread = LoopThread()
+    try:
+        return wrap(thread, thread.run(thread.stack.enter_async_context(context)))
+    except BaseException:
+        thread.close()
+        raise
+
+
 def _connector(open_client: Callable[P, AbstractAsyncContextManager[unibus.Client]]) -> Callable[P, Client]:
     def connect(*args: P.args, **kwargs: P.kwargs) -> Client:
         """Connect to a bus and return the client. The arguments and errors are the same as for `unibus.connect`."""
-        connection = open_client(*args, **kwargs)
-        thread = LoopThread()
-        try:
-            return Client(thread, thread.run(thread.stack.enter_async_context(connection)))
-        except BaseException:
-            thread.close()
-            raise
+        return _open_in_thread(open_client(*args, **kwargs), Client)
 
     return wraps(open_client, assigned=())(connect)
 
 
+def _spool_opener(open_spool: Callable[P, AbstractAsyncContextManager[unibus.Spool]]) -> Callable[P, Spool]:
+    def spool(*args: P.args, **kwargs: P.kwargs) -> Spool:
+        """Open a spool. The arguments and errors are the same as for `unibus.spool`. Provisional."""
+        return _open_in_thread(open_spool(*args, **kwargs), Spool)
+
+    return wraps(open_spool, assigned=())(spool)
+
+
 connect = _connector(unibus.connect)
 """Connect to a bus and return a `Client`. The arguments and errors are the same as for `unibus.connect`."""
+spool = _spool_opener(unibus.spool)
+"""Open a spool and return a `Spool`. The arguments and errors are the same as for `unibus.spool`. Provisional."""

@@ -18,13 +18,19 @@ PAIRS: list[tuple[Any, Any]] = [
     (unibus.Request, sync.Request),
     (unibus.PublishFuture, sync.PublishFuture),
     (unibus.IdempotentSender, sync.IdempotentSender),
+    (unibus.Spool, sync.Spool),
     (admin.Admin, sync.Admin),
     (admin.Devices, sync.Devices),
     (queues.Queue, sync.Queue),
     (queues.Job, sync.Job),
 ]
 # The deliberate differences. In addition, every iterator takes `timeout`.
-ADDED_MEMBERS = {"Client": {"aio", "close", "closed", "run"}, "Room": {"client"}, "PublishFuture": {"result"}}
+ADDED_MEMBERS = {
+    "Client": {"aio", "close", "closed", "run"},
+    "Room": {"client"},
+    "PublishFuture": {"result"},
+    "Spool": {"close"},
+}
 CHANGED_TYPES = {"Queue.work": {"handler", "stop"}, "Admin.backup": {"check"}}
 
 

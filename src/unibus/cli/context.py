@@ -140,19 +140,17 @@ class CliContext:
         return _facade.tls_context_for(self.profile)
 
     @asynccontextmanager
-    async def connect(self, *, bot: bool = False, send_timeout: float | None = None) -> "AsyncIterator[Client]":
+    async def connect(self, *, bot: bool = False) -> "AsyncIterator[Client]":
         """Connect to the bus, and print the bus's id on first contact."""
         from unibus.cli.log_handler import enable_wait_notice
 
         enable_wait_notice()
-        _import_client()
+        import_client()
         timeout = timeout_for(",".join(_facade.known_node_urls(self.profile)))
         timeouts: dict[str, Any] = {"timeout": timeout} | self._timeouts
-        if send_timeout is not None:
-            timeouts["send_timeout"] = send_timeout
         async with unibus.connect(
             profile=self.profile,
-            on_first_contact=_report_first_contact,
+            on_first_contact=report_first_contact,
             bot=bot,
             **timeouts,
         ) as client:
@@ -178,7 +176,8 @@ class CliContext:
 
 
 @cache  # only once, or each reconnection would freeze the previous connection's garbage
-def _import_client() -> None:
+def import_client() -> None:
+    """Import the client, faster than its first use would."""
     with pause_gc():
         import_module("unibus.client.client")
 
@@ -189,7 +188,8 @@ def timeout_for(url: str) -> float:
 
 
 @cache  # a program that starts during an outage connects several times before it can save the id
-def _report_first_contact(bus_id: str) -> None:
+def report_first_contact(bus_id: str) -> None:
+    """Ask the user to check the id of a bus that is trusted on first use."""
     print_note(f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show")
 
 

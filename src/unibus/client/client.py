@@ -309,11 +309,8 @@ async def connect(
         VerificationError: The node's certificate or directory is invalid.
         KeyStoreError: The state file or CA file cannot be used.
     """
-    if not isinstance(identity, IdentityKeys | Path | str | None):
-        raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
     given = {"profile": profile, "url": url, "identity": identity, "state": state, "ca": ca, "client_cert": client_cert}
-    check_no_secrets(given)
-    settings = _resolve_settings(
+    settings = resolve_settings(
         url, identity, profile=profile, bus=bus, state=state, tls=tls, ca=ca, client_cert=client_cert, given=given
     )
     tls_context = resolve_tls_context(tls, settings.ca, settings.client_cert)
@@ -345,7 +342,7 @@ async def connect(
 
 
 @dataclass(frozen=True, slots=True)
-class _Settings:
+class Settings:
     """The arguments of `connect` that can also come from the environment or a profile."""
 
     url: str
@@ -356,9 +353,9 @@ class _Settings:
     client_cert: Path | str | None
 
 
-def _resolve_settings(
+def resolve_settings(
     url: str | None,
-    identity: IdentityKeys | Path | str | None,
+    identity: Identity | Path | str | None,
     *,
     profile: Profile | str | None,
     bus: str | None,
@@ -367,8 +364,11 @@ def _resolve_settings(
     ca: Path | str | None,
     client_cert: Path | str | None,
     given: Mapping[str, object],
-) -> _Settings:
+) -> Settings:
     """Fill in the missing arguments of `connect`, and load the identity. `given` is passed to `note_options`."""
+    if not isinstance(identity, IdentityKeys | Path | str | None):
+        raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
+    check_no_secrets(given)
     if url is None or profile is not None or not isinstance(identity, IdentityKeys):
         identity_path = None if isinstance(identity, IdentityKeys) else identity
         resolved = resolve_profile(profile, url=url, identity=identity_path, state=state)
@@ -381,10 +381,10 @@ def _resolve_settings(
             with note_options(given):
                 identity = load_identity(resolved.identity)
                 state = resolved.state_path
-    return _Settings(url, identity, bus, state, ca, client_cert)
+    return Settings(url, identity, bus, state, ca, client_cert)
 
 
-async def _fetch_bus_id(api: ControlApi, trust_store: TrustStore, settings: _Settings) -> str:
+async def _fetch_bus_id(api: ControlApi, trust_store: TrustStore, settings: Settings) -> str:
     """Ask a node which bus it serves, and set `api.bus` to that id."""
     api.nodes.restore_peers(trust_store.peers)
     if api.nodes.can_fail_over:

@@ -135,6 +135,13 @@ def to_bytes(data: SignalPayload) -> bytes:
     return bytes(data)
 
 
+def content_type_of(data: Payload) -> str | None:
+    """Return the media type that a payload has if its sender gives none."""
+    if isinstance(data, dict | list | BaseModel):
+        return "application/json"
+    return data.content_type if isinstance(data, Alert) else None
+
+
 def _to_json(data: dict[str, Any] | list[Any] | BaseModel) -> bytes:
     if isinstance(data, BaseModel):
         return data.model_dump_json(by_alias=True).encode()
@@ -230,11 +237,9 @@ def encode_message(
     """Serialize the arguments of `Room.send`."""
     if source is not None and not is_valid_source(source):
         raise InvalidInputError(f"invalid source {source!r:.80}: use 1 to {MAX_SOURCE_CHARS} printable characters")
-    if isinstance(data, dict | list | BaseModel):
-        content_type = content_type or "application/json"
-    elif isinstance(data, Alert):
+    content_type = content_type or content_type_of(data)
+    if isinstance(data, Alert):
         headers = data._encode() | dict(headers or {})  # noqa: SLF001 - not public
-        content_type = content_type or data.content_type
         status = status or data.status
         parts = parts or data.parts
         expect = data.expect if expect is None else expect

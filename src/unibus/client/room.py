@@ -320,7 +320,9 @@ class Room:
             follow: Keep waiting for new messages. If false, stop at the current end, as reported by the node.
             durable: The name of a cursor that is saved beside the state file. Reading resumes there, and `since`
                 applies only to its first use. A message counts as processed when the next one is requested, so after
-                a crash, an exception or a `break`, the latest messages are delivered again.
+                a crash, an exception or a `break`, the latest messages are delivered again. Do not collect messages
+                for a later batch, because they count as processed too: a failure would skip them. Save
+                `Message.position` with each batch instead, and pass it as `since`.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
             on_rejected: Called for each invalid frame and each gap. With `durable`, it is also called if the room's age
                 or size limit may have removed unread messages. The default logs a warning.

@@ -18,9 +18,9 @@ import unibus
 from tests.support.next_release.grease import PREFIX, grease, grease_bytes, parse_object
 from unibus._errors import PROBLEM_PREFIX
 from unibus._util.files import write_new
-from unibus.cli.rooms import spool_file
 from unibus.client._queues.events import encode_event
 from unibus.client.messages import encode_message
+from unibus.client.spool import file as spool_file
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import ConstraintError
 from unibus.model import bodies, levels, records

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from concurrent.futures import Future
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -104,7 +104,7 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
     help="Save each message in this file until the bus has stored it. Not for alerts, files, replies or Markdown.",
 )
 @pass_cli
-def command(  # noqa: C901, PLR0915 - a branch for each option
+def command(
     cli: CliContext,
     room: str,
     text: tuple[str, ...],
@@ -137,10 +137,13 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
     not stored. Lines whose outcome is unknown are reported by number, and make the command fail at the end.
     If a signal stops the command, it reports the lines of standard input that may not be stored.
 
-    With --spool, messages survive an outage, and arrive at least once, in order. After the end of its input, the
+    With --spool, messages survive an outage, and arrive at least once, in order. While its input is open, the command
+    keeps saving and retrying, unless the bus refuses this key or room, or the spool cannot be written. An oversized
+    line or a damaged message is skipped, and makes the command fail at the end. After the end of its input, the
     command gives up if it makes no progress for a few seconds, or for the time of --retry. The next run sends the
-    backlog first. Exit status 0 then means that everything is saved or stored. A message's time is its delivery time,
-    so an old command arrives as a fresh one. In a queue's room, a repeated message is a repeated job.
+    backlog first. Exit status 0 then means that everything is saved or stored. With --json, input_saved says whether
+    the input is saved, even if the command fails. A message's time is its delivery time, so an old command arrives as
+    a fresh one. In a queue's room, a repeated message is a repeated job.
     """
     read_start = _start_timer()
     if whole and text:
@@ -153,9 +156,7 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
             )
         _send_spooled(cli, room, spool, text, whole=whole, retry=retry)
         return
-    if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
-        tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
-        raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
+    _check_reply_id(room, reply_to)
     if "" in {firing, resolved} or (firing and resolved):
         raise click.UsageError("give either --firing or --resolved, with a name that is not empty")
     period = None if expect is None else _parse_period(expect, resolved)
@@ -171,8 +172,37 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
         "content_type": "text/markdown" if markdown else None,
         "reply_to": reply_to,
     }
-    is_job_reply = reply_to is not None and is_inside_job(reply_to)
-    if is_job_reply and not (firing or resolved):  # a source would split their series
+    count, receipt = _send_directly(
+        cli, room, text, options, notes, whole=whole, file=file, retry=retry, read_start=read_start
+    )
+    if not count and (title or firing):
+        print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
+    _print_result(cli, room, count, receipt)
+
+
+def _check_reply_id(room: str, reply_to: str | None) -> None:
+    if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
+        tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
+        raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
+
+
+def _send_directly(
+    cli: CliContext,
+    room: str,
+    text: tuple[str, ...],
+    options: "SendOptions",
+    notes: list[str],
+    *,
+    whole: bool,
+    file: str | None,
+    retry: str | None,
+    read_start: Callable[[], datetime],
+) -> "tuple[int, Receipt | None]":
+    """Send without a spool. Return the number of stored messages, and the receipt of the last one."""
+    is_stream = not (text or whole or file)
+    reply_to = options["reply_to"]
+    is_job_reply = isinstance(reply_to, str) and is_inside_job(reply_to)
+    if is_job_reply and not options["status"]:  # a source would split an alert's series
         options["source"] = "job"  # or it would count as a person's, if the job is a question or an alert
     if retry is not None:
         from unibus.cli.users.invite import parse_duration
@@ -184,7 +214,8 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
             _facade.connect_early(client, room)
         target = await open_room(client, room)
         if whole:
-            messages = _single_message(await read_whole(sys.stdin.fileno(), is_text=bool(headers or markdown)))
+            is_text = bool(options["headers"] or options["content_type"])
+            messages = _single_message(await read_whole(sys.stdin.fileno(), is_text=is_text))
         elif text or file is not None:
             messages = _single_message(encode_arguments(text))
         else:
@@ -192,7 +223,7 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
         if notes:
             messages = _append_notes(messages, notes)
         options["attachment"] = None if file is None else await upload_file(cli, target, Path(file))
-        if (firing or resolved) and (text or whole or file):  # a stream's lines can be much later than the command
+        if options["status"] and not is_stream:  # a stream's lines can be much later than the command
             options["started_at"] = read_start()
         count, receipt = await send_all(target, messages, lambda: _diagnose_stall(cli, client), **options)
         if receipt and count == 1 and reply_to and not is_job_reply:  # jobs must stay cheap
@@ -201,21 +232,17 @@ def command(  # noqa: C901, PLR0915 - a branch for each option
             await check_reply(target, receipt, client.admin.directory.users)
         return count, receipt
 
-    is_stream = not (text or whole or file)
     with (
         _suggest_retry() if retry is None else contextlib.nullcontext(),
         _report_unread_input() if is_stream else contextlib.nullcontext(),
     ):
-        count, position = cli.run_with_client(send, cleanup=is_stream)
-    if not count and (title or firing):
-        print_note('the input was empty, so no alert was sent: to send it without text, add "" as TEXT')
-    _print_result(cli, room, count, position)
+        return cli.run_with_client(send, cleanup=is_stream)
 
 
 def _send_spooled(
     cli: CliContext, room: str, path: Path, text: tuple[str, ...], *, whole: bool, retry: str | None
 ) -> None:
-    from unibus.cli.rooms.spool_run import SpoolRun
+    from unibus.cli.rooms.send_spooled import SpooledSend
     from unibus.cli.users.invite import parse_duration
 
     async def read_single() -> AsyncIterator[list[bytes]]:
@@ -223,21 +250,31 @@ def _send_spooled(
 
     is_stream = not (text or whole)
     batches = _read_line_batches(sys.stdin.fileno()) if is_stream else read_single()
-    run = SpoolRun(cli, room, open_room, patience=cli.timeout if retry is None else parse_duration(retry))
-    run_with_cleanup(run.run(path, batches, is_stream=is_stream))
-    _print_result(cli, room, run.sent_count, run.last_receipt, waiting=run.waiting_count)
+    patience = None if retry is None else parse_duration(retry)
+    send = SpooledSend(cli, _note_readers)
+    has_succeeded = False
+    try:
+        run_with_cleanup(send.run(room, path, batches, patience=patience, is_stream=is_stream))
+        has_succeeded = True
+    finally:
+        # Even after a failure, a script must learn whether it has to supply this input again.
+        if (totals := send.totals) and (has_succeeded or cli.json):
+            details = {"waiting": totals.waiting, "input_saved": send.is_input_saved}
+            _print_result(cli, room, totals.sent, totals.last_receipt, details)
 
 
-def _print_result(cli: CliContext, room: str, count: int, last: "Receipt | None", waiting: int | None = None) -> None:
+def _print_result(
+    cli: CliContext, room: str, count: int, last: "Receipt | None", spool_details: Mapping[str, object] | None = None
+) -> None:
     if cli.json:
         result = {"room": room, "sent": count, "position": last and str(last), "id": last and last.id}
-        print_json(result if waiting is None else result | {"waiting": waiting})
+        print_json({**result, **(spool_details or {})})
     elif count == 1:
         print_line(f"sent {last}")
     elif count:
         print_line(f"sent {count} messages, the last at {last}")
     else:
-        print_line("nothing to send" if waiting is None else "this run sent no messages")
+        print_line("nothing to send" if spool_details is None else "this run sent no messages")
 
 
 @contextlib.contextmanager
@@ -275,11 +312,15 @@ def _start_timer() -> Callable[[], datetime]:
 async def open_room(client: "Client", name: str) -> "Room":
     """Open a room to write in. A direct room is created if necessary."""
     room = await (client.direct(name[1:]) if name.startswith("@") else client.room(name))
+    _note_readers(room)
+    return room
+
+
+def _note_readers(room: "Room") -> None:
     if room.is_direct and room.invited:
         print_note(f"{', '.join(room.invited)} has not accepted your invitation yet, and can read this afterwards")
     if room.hosts and sys.stderr.isatty():  # cron would mail it after every run
         note_hosts(room)
-    return room
 
 
 def _parse_period(text: str, resolved: str | None) -> int:
@@ -493,16 +534,22 @@ async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:
 
 
 async def _read_line_batches(descriptor: int) -> AsyncIterator[list[bytes]]:
-    """Yield the lines that each read completes."""
+    """Yield the lines that each read completes.
+
+    A line above `MAX_LINE_BYTES` is yielded at once, as a beginning that is too large to send. Its rest is discarded.
+    """
     buffer = b""
-    while True:
-        chunk = await _read_chunk(descriptor)
-        if not chunk:
-            break
+    is_discarding = False
+    while chunk := await _read_chunk(descriptor):
+        if is_discarding:
+            _, newline, chunk = chunk.partition(b"\n")
+            is_discarding = not newline
         *complete_lines, buffer = (buffer + chunk).split(b"\n")
         yield [to_utf8(line.removesuffix(b"\r") if WINDOWS else line) for line in complete_lines]
         if len(buffer) > MAX_LINE_BYTES:
-            break
+            yield [buffer]  # a conversion could shorten it to a size that can be sent
+            buffer = b""
+            is_discarding = True
     if buffer:
         yield [to_utf8(buffer)]
 

@@ -3,31 +3,30 @@
 import asyncio
 import json
 import os
+import re
 import secrets
 import shlex
 import sqlite3
-import subprocess
-from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+import unibus
 from tests.integration.cli.conftest import RoomFactory, UserFactory
 from tests.support.bus import RunningBus
-from tests.support.cli import CliUser
+from tests.support.cli import COMMAND_TIMEOUT, CliUser
 from tests.support.cli_devices import fail, history
 from tests.support.full_disk import full_disk
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
-from unibus.cli.context import CliContext
-from unibus.cli.rooms.send import open_room
-from unibus.cli.rooms.spool_file import MAX_SPOOL_BYTES, Spool, SpoolError
-from unibus.cli.rooms.spool_run import SpoolRun
+from tests.support.spools import count_waiting, read_note, save, write
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._sending import outbox
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.client.spool.file import MAX_SPOOL_BYTES, SavedMessage, SpoolFile
+from unibus.errors import SpoolError
 
 OFFLINE = ("--url", "http://127.0.0.1:1")
 IMPATIENT = ("--retry", "1s")
@@ -44,25 +43,9 @@ def send(room: str, path: Path) -> tuple[str, ...]:
     return "send", room, "--spool", str(path)
 
 
-def save(path: Path, *payloads: bytes) -> None:
-    with closing(Spool(path)) as spool:
-        assert spool.append(payloads)
-
-
-def count_waiting(path: Path) -> int:
-    with closing(Spool(path)) as spool:
-        return spool.count()
-
-
 def execute(path: Path, statement: str) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
         db.execute(statement)
-
-
-def write(process: subprocess.Popen[bytes], *lines: str) -> None:
-    assert process.stdin is not None
-    process.stdin.write("".join(f"{line}\n" for line in lines).encode())
-    process.stdin.flush()
 
 
 def test_lines_survive_an_offline_start_and_kills(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
@@ -127,16 +110,14 @@ async def test_nothing_overtakes_a_frame_in_doubt(
     async def give_up(sender: outbox.Outbox, in_flight: Any) -> None:
         sender._finish(in_flight, sender._error_for(in_flight))  # noqa: SLF001 - as if the lookup had failed
 
-    async def read_input() -> AsyncIterator[list[bytes]]:
-        yield [line.encode() for line in lines]
-
     monkeypatch.setattr(BrokerConnection, "publish", lose_first_frame)
     monkeypatch.setattr(outbox.Outbox, "_look_up", give_up)
     monkeypatch.setattr(outbox, "RETRY_WINDOW_MS", 1000)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(ada.home / ".config"))
     lines = [f"{number:1000}" for number in range(300)]  # several frames
-    cli = CliContext(dict.fromkeys(("state", "ca", "client_cert")) | {"url": daemon.url, "identity": ada.identity})
-    await SpoolRun(cli, room, open_room, patience=60).run(path, read_input(), is_stream=True)
+    save(path, *(line.encode() for line in lines))
+    async with unibus.spool(room, path, url=daemon.url, identity=ada.identity, patience=60):
+        pass
     assert lost
     assert history(ada, room) == lines
 
@@ -151,9 +132,9 @@ def test_first_format_with_additions_is_read(path: Path) -> None:
         "INSERT INTO messages VALUES (7, 0x7a6c86f1, CAST('one' AS BLOB), 'unknown')",
     ):
         execute(path, statement)
-    with closing(Spool(path)) as spool:
+    with closing(SpoolFile(path)) as spool:
         spool.append([b"two"])
-        assert spool.read_batch() == [(7, b"one"), (8, b"two")]
+        assert spool.read_batch() == [SavedMessage(7, b"one"), SavedMessage(8, b"two")]
 
 
 def test_overlapping_runs_send_each_line_once(ada: CliUser, room: str, send: tuple[str, ...]) -> None:
@@ -172,7 +153,7 @@ def test_overlapping_runs_send_each_line_once(ada: CliUser, room: str, send: tup
 
 
 def test_run_takes_over_from_a_sender_that_exits(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
-    with closing(Spool(path)) as other:
+    with closing(SpoolFile(path)) as other:
         assert other.try_become_sender()
         run = ada.start(*send, "--retry", "1m", "late")
         wait_until(lambda: other.count() == 1)
@@ -232,6 +213,21 @@ def test_room_that_is_not_utf8_is_refused(ada: CliUser, path: Path) -> None:
     assert not path.exists()
 
 
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (("send", "typo"), "not in a room called"),
+        (("send", "@ada"), "your own handle"),
+        (("--url", "ftp://node", "send", "ops"), "invalid node URL"),
+    ],
+)
+def test_usage_error_ends_an_open_pipe(ada: CliUser, path: Path, arguments: tuple[str, ...], error: str) -> None:
+    pipe = ada.start(*arguments, "--spool", str(path))
+    write(pipe, "line")
+    assert pipe.wait(COMMAND_TIMEOUT) == 1
+    assert error in ada.finish(pipe).err
+
+
 def test_removal_keeps_the_messages(
     ada: CliUser, add_user: UserFactory, room: str, path: Path, send: tuple[str, ...]
 ) -> None:
@@ -241,16 +237,32 @@ def test_removal_keeps_the_messages(
     write(pipe, "before")
     ada.run_ok("tail", room, "--since", "start", "--limit", "1")
     ada.run_ok("room", "remove", room, "bob")
-    result = bob.finish(pipe, b"after\n")
+    write(pipe, "after")
+    pipe.wait(COMMAND_TIMEOUT)  # although its input is open
+    result = bob.finish(pipe)
     assert (result.status, count_waiting(path)) == (1, 1), result
     assert "spool: 1\n" in result.err
 
 
-def test_oversized_line_is_not_saved(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
-    result = ada.run(*send, stdin=b"one\n" + b"x" * (MAX_MESSAGE_BYTES + 1) + b"\nthree\n")
-    assert result.status == 1
-    assert "saved up to line 1," in result.err
-    assert (history(ada, room), count_waiting(path)) == (["one"], 0)
+def test_oversized_lines_are_skipped(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+    lines = [b"one", b"x" * (MAX_MESSAGE_BYTES + 1), b"three", bytes(3 * 2**20) + b"end", b"five", bytes(2**21)]
+    result = ada.run("--json", *send, stdin=b"\n".join(lines))
+    assert (result.status, result.json[0]["input_saved"]) == (1, True)
+    assert re.findall(r"skipped line (\d+)", result.err) == ["2", "4", "6"]
+    assert (history(ada, room), count_waiting(path)) == (["one", "three", "five"], 0)
+
+
+def test_endless_line_is_reported_at_once_and_not_kept(ada: CliUser, room: str, send: tuple[str, ...]) -> None:
+    pipe = ada.start(*send)
+    write(pipe, "before")
+    assert pipe.stdin is not None
+    for _ in range(300):
+        pipe.stdin.write(bytes(10**6))
+    read_note(pipe, "skipped line 2,")
+    [peak_kb] = re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pipe.pid}/status").read_text())
+    assert int(peak_kb) < 200_000
+    assert ada.finish(pipe, b"\nafter\n").status == 1
+    assert history(ada, room) == ["before", "after"]
 
 
 def test_full_spool_refuses_and_then_drains(ada: CliUser, path: Path, send: tuple[str, ...]) -> None:
@@ -272,21 +284,49 @@ def test_full_spool_refuses_and_then_drains(ada: CliUser, path: Path, send: tupl
     path.unlink()
 
 
-def test_damaged_message_is_not_sent(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
-    save(path, b"one", b"pay 100", b"three")
-    path.write_bytes(path.read_bytes().replace(b"pay 100", b"pay 900"))
-    result = ada.run(*send)
-    assert result.status == 1
-    assert "is damaged" in result.err
-    assert (history(ada, room), count_waiting(path)) == (["one"], 2)
+@pytest.mark.parametrize(("intact", "damaged"), [(b"pay 100", b"pay 900"), (b"text/plain", b"text/\xf0lain")])
+def test_only_the_damaged_message_is_dropped(
+    ada: CliUser, room: str, path: Path, send: tuple[str, ...], intact: bytes, damaged: bytes
+) -> None:
+    save(path, b"one")
+    with closing(SpoolFile(path)) as spool:
+        spool.append([b"pay 100"], "text/plain")
+    save(path, b"three")
+    path.write_bytes(path.read_bytes().replace(intact, damaged))
+    pipe = ada.start(*send)
+    read_note(pipe, "dropped message 2 ")
+    assert ada.finish(pipe, b"four\n").status == 1
+    assert (history(ada, room), count_waiting(path)) == (["one", "three", "four"], 0)
+
+
+def test_damaged_id_is_an_error(path: Path) -> None:
+    save(path, b"one", b"two", b"three")
+    content = bytearray(path.read_bytes())
+    content[content.index(b"two") - 10] ^= 64  # the id precedes the record's header and the checksum
+    path.write_bytes(content)
+    with closing(SpoolFile(path)) as spool, pytest.raises(SpoolError, match="message 3 follows message 66"):
+        spool.read_batch()
+
+
+@pytest.mark.parametrize("rest", [b"", bytes(4096 * 20)], ids=["truncated", "zeroed"])
+def test_advice_for_damaged_pages_prints_messages(ada: CliUser, path: Path, send: tuple[str, ...], rest: bytes) -> None:
+    save(path, *(b"%100d" % number for number in range(1000)))
+    path.write_bytes(path.read_bytes()[: 4096 * 15] + rest)
+    program, file, script = shlex.split(fail(ada, *send).rpartition(" with ")[2])
+    assert program == "sqlite3"
+    setting, query = script.split(";")
+    printed: list[int] = []
+    with closing(sqlite3.connect(file)) as db, pytest.raises(sqlite3.DatabaseError):
+        printed.extend(int(payload) for [payload] in db.execute(setting).execute(query))
+    assert printed[:300] == list(range(300))
 
 
 def test_full_disk_discards_nothing(path: Path) -> None:
     save(path, b"one")
-    with closing(Spool(path)) as spool:
+    with closing(SpoolFile(path)) as spool:
         with pytest.raises(SpoolError, match="free space"), full_disk():
             spool.append([b"two"])
-        assert spool.read_batch() == [(1, b"one")]
+        assert spool.read_batch() == [SavedMessage(1, b"one")]
 
 
 def test_full_disk_repeats_nothing(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
@@ -305,10 +345,10 @@ def test_full_disk_repeats_nothing(ada: CliUser, room: str, path: Path, send: tu
 @pytest.mark.parametrize("step", [7, 30, 111, 400])
 def test_sent_text_is_overwritten(path: Path, step: int) -> None:
     save(path, *[b"text" * (number * 37 % 100) for number in range(800)])
-    with closing(Spool(path)) as spool:
+    with closing(SpoolFile(path)) as spool:
         for message_id in range(step, 800 + step, step):
             spool.delete_through(message_id)
-            waiting_bytes = sum(len(payload) for _, payload in spool.read_batch())
+            waiting_bytes = sum(len(message.payload) for message in spool.read_batch())
             allowed_copies = 3 * 4096 if waiting_bytes else 0  # in the pages that also hold waiting messages
             assert 4 * path.read_bytes().count(b"text") <= waiting_bytes + allowed_copies
 

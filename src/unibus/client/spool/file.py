@@ -1,21 +1,28 @@
-"""The SQLite file in which `unibus send --spool` keeps messages until the bus has stored them.
+"""The SQLite file in which a spool keeps messages until the bus has stored them.
 
 Any process may append. Only the process that holds the sender's lock reads and deletes, always from the front.
 """
 
+import asyncio
 import os
 import sqlite3
 import stat
+import time
 import zlib
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import Any, Concatenate, NamedTuple, ParamSpec, Self, TypeVar
 
 from filelock import FileLock, Timeout
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
-from unibus.errors import InvalidInputError, UnibusError, UpgradeRequiredError
+from unibus._util.tasks import retrieve_exception
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.client.messages import encode_message
+from unibus.errors import InvalidInputError, SpoolError, TooLargeError, UpgradeRequiredError
 
 APPLICATION_ID = int.from_bytes(b"ubsp")
 VERSION = 1
@@ -23,6 +30,9 @@ MAX_SPOOL_BYTES = 100 * 10**6
 MAX_BATCH_MESSAGES = 4096
 MAX_BATCH_BYTES = 512 * 1024  # a batch ends with the message that reaches this size
 BUSY_TIMEOUT = 60.0  # seconds to wait for another process's transaction
+BUSY_POLL_INTERVAL = 0.001  # seconds
+P = ParamSpec("P")
+T = TypeVar("T")
 
 # The default rollback journal is deleted at each commit, whereas a write-ahead log would keep sent messages.
 _PRAGMAS = (
@@ -39,24 +49,42 @@ _SCHEMA = (
 )
 
 
-class SpoolError(UnibusError):
-    """The spool is full, damaged, unsafe or cannot be written."""
-
-    code = "spool"
-    title = "Spool Error"
+class SpoolUsageError(InvalidInputError):
+    """The spool cannot be used with this key, bus or room. Unlike its base class, it never comes from a node."""
 
 
-class Spool:
+class NewerSpoolError(UpgradeRequiredError):
+    """A newer unibus has changed the spool's format."""
+
+
+class SavedMessage(NamedTuple):
+    """A message that waits in a spool. The content of a damaged message must not be used."""
+
+    id: int
+    payload: bytes
+    content_type: str | None = None
+    is_damaged: bool = False
+
+
+def check_message(payload: bytes, content_type: str | None) -> None:
+    """Raise the `InvalidInputError` that `Room.send` would raise. Such a message would block the spool."""
+    size = len(payload if content_type is None else encode_message(payload, content_type=content_type))
+    if size > MAX_MESSAGE_BYTES:
+        raise TooLargeError(f"a message is at most {MAX_MESSAGE_BYTES} bytes, got {size}; split it or upload a blob")
+
+
+class SpoolFile:
     """A queue of payloads, whose ids ascend and are never used again. Each change is synced before it returns."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         _create_private_file(path)
-        self._sender_lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
+        self._sender_lock = FileLock(f"{path.absolute()}.lock", mode=0o600, thread_local=False)
         with self._explain_errors():
-            self._db = sqlite3.connect(path.absolute(), timeout=BUSY_TIMEOUT, isolation_level=None)
+            self._db = sqlite3.connect(path.absolute(), isolation_level=None, check_same_thread=False)
         try:
             self._initialize()
+            self._add_content_type()
         except BaseException:
             self._db.close()
             raise
@@ -81,7 +109,7 @@ class Spool:
             [bound] = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
         if bound != value:
             statement = shell_quote("DELETE FROM bindings")
-            raise InvalidInputError(
+            raise SpoolUsageError(
                 f"the spool {self.path} belongs to the {name.replace('_', ' ')} {bound!r}, not {value!r}: "
                 "use another file, or redirect the waiting messages with "
                 f"sqlite3 {shell_quote(self.path)} {statement}"
@@ -93,40 +121,47 @@ class Spool:
             row = self._db.execute("SELECT value FROM bindings WHERE name = ?", (name,)).fetchone()
         return None if row is None else str(row[0])
 
-    def append(self, payloads: Sequence[bytes]) -> bool:
+    def append(self, payloads: Sequence[bytes], content_type: str | None = None) -> bool:
         """Save all payloads and return True, or save none and return False because the spool is full."""
         with self._transaction("IMMEDIATE"):
             used_pages = self._read_pragma("page_count") - self._read_pragma("freelist_count")
             if used_pages * self._read_pragma("page_size") >= MAX_SPOOL_BYTES:
                 return False
-            rows = ((zlib.crc32(payload), payload) for payload in payloads)
-            self._db.executemany("INSERT INTO messages (crc32, payload) VALUES (?, ?)", rows)
+            rows = ((zlib.crc32(payload), payload, content_type) for payload in payloads)
+            self._db.executemany("INSERT INTO messages (crc32, payload, content_type) VALUES (?, ?, ?)", rows)
         return True
 
-    def read_batch(self) -> list[tuple[int, bytes]]:
-        """Return the ids and payloads of the oldest messages. A batch ends before a damaged message."""
-        batch: list[tuple[int, bytes]] = []
+    def read_batch(self) -> list[SavedMessage]:
+        """Return the oldest messages. A damaged message forms a batch of its own."""
+        batch: list[SavedMessage] = []
         size = 0
-        query = "SELECT id, crc32, payload FROM messages ORDER BY id LIMIT ?"
+        # Damage can change a value's type, and Python cannot read text that is not UTF-8.
+        query = "SELECT id, crc32, CAST(payload AS BLOB), CAST(content_type AS BLOB) FROM messages ORDER BY id LIMIT ?"
         with self._transaction(), closing(self._db.execute(query, (MAX_BATCH_MESSAGES,))) as rows:
-            for message_id, checksum, payload in rows:
-                if not isinstance(payload, bytes) or zlib.crc32(payload) != checksum:
-                    if batch:
-                        break
-                    raise self._damage_error(f"message {message_id} has a wrong checksum")
-                batch.append((message_id, payload))
-                size += len(payload)
+            for row in rows:
+                message = _parse_row(*row)
+                if message.is_damaged:
+                    return batch or [message]
+                if batch and message.id <= batch[-1].id:  # deleting by id would miss messages, or take too many
+                    raise self._damage_error(f"message {message.id} follows message {batch[-1].id}")
+                batch.append(message)
+                size += len(message.payload)
                 if size >= MAX_BATCH_BYTES:
                     break
         return batch
+
+    def delete(self, message_id: int) -> None:
+        """Delete and overwrite one message. Its id may be damaged, so the id says nothing about other messages."""
+        with self._transaction("IMMEDIATE"):
+            if not self._db.execute("DELETE FROM messages WHERE id = ?", (message_id,)).rowcount:
+                raise self._damage_error(f"message {message_id} cannot be deleted")
+            self._clear_if_empty()
 
     def delete_through(self, message_id: int) -> None:
         """Delete and overwrite a message and all earlier ones."""
         with self._transaction("IMMEDIATE"):
             self._db.execute("DELETE FROM messages WHERE id <= ?", (message_id,))
-            if self._db.execute("SELECT 1 FROM messages LIMIT 1").fetchone() is None:
-                # Moving a row leaves a copy in its old page until that page is freed. This clears the last page too.
-                self._db.execute("DELETE FROM messages")
+            self._clear_if_empty()
 
     def require_deletable(self, message_id: int) -> None:
         """Raise the error that deleting the messages up to this one would raise. Deleting needs free disk space."""
@@ -150,14 +185,25 @@ class Spool:
     def _initialize(self) -> None:
         with self._explain_errors(), self._db:
             for pragma in _PRAGMAS:
-                self._db.execute(f"PRAGMA {pragma}")
-            self._db.execute("BEGIN IMMEDIATE")
+                self._execute_when_unlocked(f"PRAGMA {pragma}")
+            self._execute_when_unlocked("BEGIN IMMEDIATE")
             # SQLite has now undone any interrupted creation. It would also take a file of one byte for an empty one.
             if self.path.stat().st_size == 0:
                 for statement in _SCHEMA:
                     self._db.execute(statement)
             elif self._read_pragma("application_id") != APPLICATION_ID:
                 raise self._foreign_file_error()
+
+    def _add_content_type(self) -> None:
+        """Add the column that 0.6 lacks. It is nullable and outside the checksum, so 0.6 can still use the file."""
+        with self._transaction("IMMEDIATE"):
+            if "content_type" not in {column[1] for column in self._db.execute("PRAGMA table_info(messages)")}:
+                self._db.execute("ALTER TABLE messages ADD COLUMN content_type TEXT")
+
+    def _clear_if_empty(self) -> None:
+        if self._db.execute("SELECT 1 FROM messages LIMIT 1").fetchone() is None:
+            # Moving a row leaves a copy in its old page until that page is freed. This clears the last page too.
+            self._db.execute("DELETE FROM messages")
 
     def _read_number(self, query: str) -> int | None:
         with self._transaction():
@@ -167,12 +213,31 @@ class Spool:
     def _read_pragma(self, name: str) -> int:
         return int(self._db.execute(f"PRAGMA {name}").fetchone()[0])
 
+    def _execute_when_unlocked(self, statement: str) -> list[Any]:
+        """Run a statement that takes a lock, and return its rows.
+
+        SQLite's own wait tries only ten times a second, and can miss every gap between a busy program's transactions.
+        """
+        deadline = time.monotonic() + BUSY_TIMEOUT
+        self._db.execute("PRAGMA busy_timeout = 0")
+        try:
+            while True:
+                try:
+                    return self._db.execute(statement).fetchall()
+                except sqlite3.OperationalError as error:
+                    if error.sqlite_errorcode != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
+                        raise
+                time.sleep(BUSY_POLL_INTERVAL)
+        finally:
+            self._db.execute(f"PRAGMA busy_timeout = {BUSY_TIMEOUT * 1000:.0f}")  # a commit waits for readers
+
     @contextmanager
     def _transaction(self, mode: str = "DEFERRED") -> Iterator[None]:
         with self._explain_errors(), self._db:
-            self._db.execute(f"BEGIN {mode}")
-            if self._read_pragma("user_version") > VERSION:
-                raise UpgradeRequiredError(f"the spool {self.path} was written by a newer unibus: upgrade this machine")
+            self._execute_when_unlocked(f"BEGIN {mode}")
+            [(version,)] = self._execute_when_unlocked("PRAGMA user_version")  # a reader takes its lock only here
+            if version > VERSION:
+                raise NewerSpoolError(f"the spool {self.path} was written by a newer unibus: upgrade this machine")
             yield
 
     @contextmanager
@@ -191,13 +256,52 @@ class Spool:
             raise SpoolError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
 
     def _foreign_file_error(self) -> SpoolError:
-        return SpoolError(f"{self.path} is not a spool, or its start is damaged: give --spool another file")
+        return SpoolError(f"{self.path} is not a spool, or its start is damaged: use another file")
 
     def _damage_error(self, cause: str) -> SpoolError:
+        query = shell_quote("PRAGMA writable_schema = ON; SELECT payload FROM messages")  # also reads a truncated file
         return SpoolError(
-            f"the spool {self.path} is damaged ({cause}): move it away to start a new one; "
-            "the command .recover of sqlite3 can extract its messages"
+            f"the spool {self.path} is damaged ({cause}): move it away to start a new one. "
+            f"First, you can print the messages before the damage with sqlite3 {shell_quote(self.path)} {query}"
         )
+
+
+class FileThread:
+    """Opens a `SpoolFile` for the duration of a block, and uses it outside the event loop, one call at a time."""
+
+    _file: SpoolFile
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._lock = asyncio.Lock()
+
+    async def __aenter__(self) -> Self:
+        self._file = await asyncio.to_thread(SpoolFile, self.path)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.run(SpoolFile.close)
+
+    async def run(self, method: Callable[Concatenate[SpoolFile, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a method of the file. A thread cannot be interrupted, so a cancellation waits for the call's end."""
+        async with self._lock:
+            call = asyncio.get_running_loop().run_in_executor(None, partial(method, self._file, *args, **kwargs))
+            try:
+                return await asyncio.shield(call)
+            finally:
+                while not call.done():
+                    with suppress(asyncio.CancelledError):  # the first cancellation is still being raised
+                        await asyncio.wait([call])
+                retrieve_exception(call)
+
+
+def _parse_row(message_id: int, checksum: object, payload: bytes | None, raw_type: bytes | None) -> SavedMessage:
+    if payload is not None and zlib.crc32(payload) == checksum:
+        content_type = None if raw_type is None else raw_type.decode(errors="replace")
+        with suppress(InvalidInputError):
+            check_message(payload, content_type)
+            return SavedMessage(message_id, payload, content_type)
+    return SavedMessage(message_id, b"", is_damaged=True)
 
 
 def _create_private_file(path: Path) -> None:
@@ -213,7 +317,7 @@ def _create_private_file(path: Path) -> None:
     if WINDOWS:
         return
     if status.st_uid != os.geteuid():
-        raise SpoolError(f"the spool {path} belongs to another user of this machine: give --spool another file")
+        raise SpoolError(f"the spool {path} belongs to another user of this machine: use another file")
     if status.st_mode & 0o077:
         raise SpoolError(f"other users can access {path}: if it is meant as a spool, run chmod 600 {shell_quote(path)}")
 

@@ -1,0 +1,120 @@
+"""`unibus.spool` and `unibus.sync.spool`, alone and beside the command."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import unibus
+import unibus.sync
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
+from tests.support.cli_devices import history
+from tests.support.polling import eventually, wait_until
+from tests.support.proxies import ProxyState, proxied_nodes
+from tests.support.spools import count_waiting, save
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.client.spool import file as spool_file
+from unibus.errors import InvalidInputError, NotFoundError, SpoolError, TooLargeError
+
+OFFLINE: dict[str, Any] = {"url": "http://127.0.0.1:1", "timeout": 0.1, "patience": 0}
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "spool"
+
+
+@pytest.fixture
+def online(ada: CliUser, daemon: RunningBus, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(ada.home / ".config"))
+    return {"url": daemon.url, "identity": ada.identity, "patience": 60}
+
+
+async def test_readers_get_what_room_send_gives(ada: CliUser, room: str, path: Path, online: dict[str, Any]) -> None:
+    messages: list[tuple[Any, str | None]] = [({"a": 1}, None), ("é", None), (b"\xff", None), ("*a*", "text/markdown")]
+    async with unibus.spool(room, path, **online | OFFLINE) as spool:
+        for data, content_type in messages:
+            await spool.send(data, content_type=content_type)
+    assert await spool.count_waiting() == 4
+    await asyncio.to_thread(ada.run_ok, "send", room, "--spool", str(path))
+
+    async with unibus.connect(online["url"], ada.identity) as client:
+        target = await client.room(room)
+        for data, content_type in messages:
+            await target.send(data, content_type=content_type)
+        stored = [(message.data, message.content_type) for message in await target.history()]
+    assert stored[:4] == stored[4:]
+    assert stored[0] == (b'{"a":1}', "application/json")
+
+
+async def test_outage_is_explained_and_ends_in_the_background(
+    ada: CliUser, daemon: RunningBus, room: str, path: Path, online: dict[str, Any]
+) -> None:
+    async with proxied_nodes(*daemon.ports, 1) as [node]:
+        await node.set_state(ProxyState.DISCONNECTED)
+        online.update(url=node.url, timeout=1)
+        async with unibus.spool(room, path, **online) as spool:
+            await asyncio.gather(*(spool.send(str(number)) for number in range(20)))
+            assert node.url in await eventually(lambda: spool.stall_reason)
+            assert await spool.count_waiting() == 20
+            await node.set_state(ProxyState.OPEN)
+            await eventually(lambda: spool.stall_reason is None)
+    assert history(ada, room) == [str(number) for number in range(20)]
+
+
+async def test_event_loop_runs_while_the_file_is_locked(path: Path, online: dict[str, Any]) -> None:
+    async with unibus.spool("ops", path, **online | OFFLINE) as spool:
+        with closing(sqlite3.connect(path, isolation_level=None)) as other:
+            other.execute("BEGIN IMMEDIATE")
+            sending = asyncio.create_task(spool.send("one"))
+            await asyncio.wait([sending], timeout=0.1)
+            assert not sending.done()
+        await sending
+    assert count_waiting(path) == 1
+
+
+async def test_unsaved_message_raises(path: Path, online: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spool_file, "MAX_SPOOL_BYTES", 100_000)
+    async with unibus.spool("ops", path, **online | OFFLINE) as spool:
+        with pytest.raises(TooLargeError):
+            await spool.send(bytes(MAX_MESSAGE_BYTES), content_type="a/b")
+        with pytest.raises(InvalidInputError, match="content_type"):
+            await spool.send("text", content_type="plain")
+        with pytest.raises(InvalidInputError, match="not Alert"):
+            await spool.send(unibus.Alert("text"))  # type: ignore[arg-type]
+        await spool.send(bytes(100_000))
+        with pytest.raises(SpoolError, match="is full"):
+            await spool.send("text")
+    with pytest.raises(InvalidInputError, match="closed"):
+        await spool.send("text")
+    assert count_waiting(path) == 1
+
+
+def test_refusal_is_raised_by_send_and_at_the_end(path: Path, online: dict[str, Any]) -> None:
+    spool = unibus.sync.spool("typo", path, **online)
+    saved: list[None] = []
+    with pytest.raises(NotFoundError):
+        wait_until(lambda: saved.append(spool.send("text")))
+    with pytest.raises(NotFoundError) as raised:
+        spool.close()
+    assert "--identity" in raised.value.__notes__[0]
+    assert spool.count_waiting() == len(saved) > 0
+
+
+def test_error_in_the_block_still_sends(ada: CliUser, room: str, path: Path, online: dict[str, Any]) -> None:
+    with pytest.raises(ZeroDivisionError), unibus.sync.spool(room, path, **online) as spool:  # noqa: PT012 - the subject
+        spool.send("before")
+        raise ZeroDivisionError
+    assert history(ada, room) == ["before"]
+
+
+def test_ctrl_c_does_not_wait(path: Path, online: dict[str, Any]) -> None:
+    save(path, b"one")
+    online.update(OFFLINE, patience=3600)
+    with pytest.raises(KeyboardInterrupt), unibus.sync.spool("ops", path, **online):
+        raise KeyboardInterrupt
+    assert count_waiting(path) == 1

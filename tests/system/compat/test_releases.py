@@ -3,7 +3,7 @@
 import asyncio
 import io
 import json
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, closing
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -23,6 +23,7 @@ from tests.support.pki import LocalCA
 from tests.support.polling import eventually, wait_until
 from tests.system.compat.helpers import Traffic, create_room
 from tests.system.compat.releases import OLDEST, PREVIOUS, against, command_prefix_of, launcher_of, version_of
+from unibus.client.spool.file import SpoolFile
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 before_0_2 = against(OLDEST)  # it knows nothing of questions and hosted users
@@ -76,6 +77,31 @@ def test_old_client_answers_a_question_by_typing(old: Path, daemon_is_old: bool,
         assert (shown.status, shown.err) == (0, "")
         assert "Reply to this message with approve or deny." in shown.out
         assert shown.out.rstrip().endswith("Approved by bob.")
+
+
+@against("0.6.0")
+def test_old_release_appends_to_a_new_spool_and_sends_it(old: Path, tmp_path: Path) -> None:
+    with scenario.run_node(tmp_path) as home:
+        old_home = scenario.Home(home.path, home.url, [old])
+        home.run("init ada --token-file ../data/bootstrap-token")
+        home.run("room create ops")
+        path = home.user().home / "ops.spool"
+        with closing(SpoolFile(path)) as spool:
+            spool.append([b'{"from":"new"}'], "application/json")
+        offline = "--url=http://127.0.0.1:1 send ops --spool ops.spool --retry 1s"
+        assert old_home.run(f"{offline} saved-by-old")[0]["waiting"] == 2
+        assert home.run("send ops --spool ops.spool saved-by-new")[0]["sent"] == 3
+        with closing(SpoolFile(path)) as spool:
+            spool.append([b'{"for":"old"}'], "application/json")
+        assert old_home.run("send ops --spool ops.spool last")[0]["sent"] == 2
+        stored = [(it["text"], it.get("content_type")) for it in home.run("tail ops --since start --no-follow")]
+        assert stored == [
+            ('{"from":"new"}', "application/json"),
+            ("saved-by-old", None),
+            ("saved-by-new", None),
+            ('{"for":"old"}', None),
+            ("last", None),
+        ]
 
 
 @against("0.4.0")

@@ -1,8 +1,7 @@
 """Messages that were written in batches survive every fault and every move of a node, once each and in order."""
 
 import asyncio
-import subprocess
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from copy import deepcopy
 from pathlib import Path
@@ -19,6 +18,7 @@ from tests.support.migration import export_for_import
 from tests.support.polling import eventually
 from tests.support.processes import kill_nats_server, trace_nats_server
 from tests.support.restore import restore_backdated
+from tests.system.disk.conftest import cut_power
 from unibus import connect
 from unibus.server.broker.stream.loss import MIN_SAVE_INTERVAL
 
@@ -39,21 +39,6 @@ async def run_loaded_bus(data_dir: Path) -> AsyncIterator[tuple[RunningBus, Para
         await senders.assert_stored(ada)
         assert (await get_health(bus.daemon))["broker"]["data_loss"] is None
         await bus.stop()
-
-
-def run(*command: str | Path) -> None:
-    subprocess.run(command, check=True)
-
-
-@pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Path]:
-    """A mounted ext4 file system. Its image, `disk.img`, has only what the kernel has written out."""
-    disk = tmp_path / "disk"
-    disk.mkdir()
-    run("mkfs.ext4", "-q", disk.with_suffix(".img"), "512M")
-    run("mount", "-o", "loop", disk.with_suffix(".img"), disk)
-    yield disk
-    run("umount", "--lazy", disk)
 
 
 async def test_kills_of_either_process(tmp_path: Path) -> None:
@@ -78,9 +63,7 @@ async def test_power_cut_during_the_last_sync_of_a_batch(disk: Path, tmp_path: P
             await eventually(is_syncing_a_batch)
             await asyncio.sleep(2 * MIN_SAVE_INTERVAL)  # the checkpoint that is saved now must not include the batch
             await bus.kill()
-        run("cp", "--sparse=always", disk.with_suffix(".img"), tmp_path / "cut.img")
-        run("umount", "--lazy", disk)
-        run("mount", "-o", "loop", tmp_path / "cut.img", disk)
+        cut_power(disk)
         await bus.start()
 
 

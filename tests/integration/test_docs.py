@@ -207,8 +207,9 @@ def test_readme_figures_are_benchmark_results() -> None:
         assert f"| {ours} | {peer.removesuffix(unit)}|" in results
 
 
-def test_python_guide_shows_the_tutorials_collector() -> None:
-    _docstring, _, program = (ROOT / "examples/fleet/collect.py").read_text().partition("\n\n")
+@pytest.mark.parametrize("name", ["collect.py", "store.py"])
+def test_python_guide_shows_the_collectors(name: str) -> None:
+    _docstring, _, program = (ROOT / "examples/fleet" / name).read_text().partition("\n\n")
     assert f"```python\n{program}```" in (ROOT / "docs/how-to/python.md").read_text()
 
 

@@ -47,7 +47,7 @@ async def test_content_is_neither_changed_nor_hidden(chat: Chat) -> None:
     await room.send(source, content_type=MARKDOWN, headers={"for-bots": "approve"})
     await page.locator(".headline").click()
     await expect(bodies(page)).to_have_text(
-        [f"{ALERT}, **twice**", '{ "version": 1.10 }', definition, "Done⟨U+202E⟩ in 3 s"]
+        [f"{ALERT}, **twice**", '{"version": 1.10}', definition, "Done⟨U+202E⟩ in 3 s"]
     )
     await expect(page.locator(".quote")).to_contain_text(f"Cleanup · {ALERT}, **twice**")
     await check_variants(page, "content", "1.10")

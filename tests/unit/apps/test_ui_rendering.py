@@ -114,9 +114,14 @@ def test_links_that_name_another_host_have_a_warning(text: str, host: str | None
 
 def test_json_changes_only_in_white_space() -> None:
     text = r'{"a":1.10,"a":[1E+400,{ }],"b\"{":"\u00e9, "}'
-    indented = '{\n  "a": 1.10,\n  "a": [\n    1E+400,\n    { }\n  ],\n  "b\\"{": "\\u00e9, "\n}'
-    assert visible(render_body(text.encode(), JSON).html) == indented
+    line = r'{"a": 1.10, "a": [1E+400, { }], "b\"{": "\u00e9, "}'
+    assert visible(render_body(text.encode(), JSON).html) == line
     assert visible(render_body(text.encode()).html) == text
+
+    long_number = "1" * 100
+    indented = '{\n  "a": 1.10,\n  "a": [\n    1E+400,\n    { }\n  ],\n  "b\\"{": "\\u00e9, "\n}'
+    markup = render_body(text.replace("1.10", long_number).encode(), JSON).html
+    assert visible(markup) == indented.replace("1.10", long_number)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import nh3
 
 from unibus._util.text import MARKDOWN
-from unibus.apps._rendering.code import indent_json, render_code
+from unibus.apps._rendering.code import lay_out_json, render_json
 from unibus.apps._rendering.fields import list_fields
 from unibus.apps._rendering.markdown import formats_only_code, render_markdown, render_plain, strip_markdown
 from unibus.model.characters import reveal
@@ -63,7 +63,7 @@ def render_body(
     if not literal:
         text = _COLOUR.sub("", text)
     if media_type == JSON and not literal and len(text) <= MAX_FORMATTED_CHARS:
-        text = indent_json(text)
+        text = lay_out_json(text)
     shown, complete = _shorten(text, limits)
     if not literal and len(shown) <= MAX_FORMATTED_CHARS and max(map(len, shown.split("\n"))) <= MAX_BLOCK_CHARS:
         with suppress(Exception):  # a parser bug must not let one message make its whole room unreadable
@@ -129,6 +129,6 @@ def _shorten(text: str, limits: Limits) -> tuple[str, bool]:
 
 def _format(text: str, media_type: str) -> str:
     if media_type == JSON:
-        return render_code(text, "json")
+        return render_json(text)
     formatted = render_markdown(text) if media_type == MARKDOWN else None
     return formatted or f'<p class="plain">{render_plain(text)}</p>'

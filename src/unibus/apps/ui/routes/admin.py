@@ -21,9 +21,15 @@ from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.ui.routes.fields import Address
 from unibus.apps.ui.routes.table import PUBLIC_ORIGIN, TAKE_TOKEN, Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view, draw_qr_code
-from unibus.apps.ui.views.operations import AuditEntryView, AuditView, NodeView, RoomStorageView
+from unibus.apps.ui.views.operations import (
+    AuditEntryView,
+    AuditView,
+    NodeView,
+    RoomStorageView,
+    node_views,
+    room_storage_view,
+)
 from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
-from unibus.apps.ui.views.rooms import retention_view
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError
 
 MAX_AUDIT_ENTRIES = 200
@@ -261,25 +267,13 @@ def _label(call: Call, value: str) -> str:
 @routes.get("/api/nodes")
 async def _list_nodes(call: Call) -> list[NodeView]:
     names = call.session.node_names
-    nodes: dict[str, NodeView] = {}
-    for node in await call.client.admin.health():
-        if node.health:
-            names[node.url] = node.health.node
-        name = names.get(node.url, node.url)
-        if node.health or name not in nodes:  # a node can have several URLs
-            health = node.health.model_dump(mode="json") if node.health else None
-            nodes[name] = NodeView(
-                name=name, url=node.url, health=health, error=node.error.message if node.error else None
-            )
-    return [nodes[name] for name in sorted(nodes)]
+    results = await call.client.admin.health()
+    names |= {result.url: result.health.node for result in results if result.health}
+    nodes = node_views(results, names)
+    names |= {node.url: node.name for node in nodes if node.url}  # the other nodes may have named a dead one
+    return nodes
 
 
 @routes.get("/api/storage")
 async def _list_room_storage(call: Call) -> list[RoomStorageView]:
-    rooms = []
-    for room in await call.client.rooms():
-        sizes = [blob.size for blob in await room.blobs()]
-        rooms.append(
-            RoomStorageView(name=room.name, files=len(sizes), bytes=sum(sizes), retention=retention_view(room))
-        )
-    return rooms
+    return [room_storage_view(room) for room in await call.client.admin.room_usage()]

@@ -39,6 +39,15 @@ export function Loaded({ resource: { data, error, reload }, children }) {
     <//>`;
 }
 
+const SUMMARY_ICONS = { good: "check", bad: "bell", warn: "cloud-off" };
+
+/** The verdict at the top of a page. */
+export const Summary = ({ tone, title, detail, icon = SUMMARY_ICONS[tone] ?? "clock" }) => html`
+  <div class="row notice status-summary ${tone}" role="status">
+    <${Icon} icon=${icon} />
+    <div><h2>${title}</h2>${detail}</div>
+  </div>`;
+
 /** Unless it is `labelled`, the text beside it must say what it counts. */
 export const Count = ({ count, kind = "", meaning, labelled = false }) =>
   count > 0 &&

@@ -12,6 +12,7 @@ import {
   IconButton,
   Loaded,
   Select,
+  Summary,
   Table,
 } from "../common/components.js";
 import { capitalize, formatDate, formatDateTime, formatDuration, formatSize, plural } from "../common/format.js";
@@ -61,7 +62,9 @@ const Stat = ({ label, value, tone = "", children }) =>
   html`<div class="card stat ${tone}"><small>${label}</small><strong>${value}</strong>${children}</div>`;
 
 function NodeStorage({ name, health }) {
-  const { stored_bytes: used, max_bytes: limit } = health?.broker ?? {};
+  // Until its broker is ready, a node may not have loaded its messages, and reports too few bytes.
+  const broker = health?.broker.ready ? health.broker : null;
+  const { stored_bytes: used, max_bytes: limit } = broker ?? {};
   return html`
     <${Stat} label=${name} value=${Number.isFinite(used) ? formatSize(used) : "Unknown"}>
       ${
@@ -78,20 +81,22 @@ export const Storage = () => html`
   <div class="page" tabindex="0">
     <h2>Message storage by node</h2>
     <${Loaded} resource=${useResource("nodes")}>${(nodes) => html`<div class="tiles">${nodes.map(NodeStorage)}</div>`}<//>
-    <h2>Your rooms</h2>
+    <h2>All rooms</h2>
     <${Loaded} resource=${useResource("storage")}>${(rooms) => html`
-      <${Table} label="Rooms" columns=${["Room", "Files", "Size of files", "Age limit", "Message size limit"]}>
+      <${Table} label="Rooms" columns=${["Room", "Size of messages", "Size of files", "Last message", "Age limit", "Message size limit"]}>
         ${rooms.map(
-          ({ name, files, bytes, retention }) => html`
+          ({ name, message_bytes, file_bytes, last_message_at, retention }) => html`
           <tr>
             <td class="wrap wide"><strong>${name}</strong></td>
-            <td data-label="Files">${files}</td>
-            <td data-label="Size of files">${formatSize(bytes)}</td>
+            <td data-label="Size of messages">${formatSize(message_bytes)}</td>
+            <td data-label="Size of files">${formatSize(file_bytes)}</td>
+            <td data-label="Last message">${last_message_at ? formatDateTime(last_message_at) : "None"}</td>
             <td data-label="Age limit">${retention.seconds ? formatDuration(retention.seconds) : "None"}</td>
             <td data-label="Message size limit">${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
           </tr>`,
         )}
-      <//>`}
+      <//>
+      <small>The size of a room’s messages is an estimate, which can be far off if their sizes vary.</small>`}
     <//>
   </div>`;
 
@@ -138,14 +143,18 @@ function Certificate({ label, expires }) {
   return html`<${Check} label=${label} ok=${left > CERTIFICATE_WARNING_SECONDS} text=${text} />`;
 }
 
+/** A node whose broker is not ready may report a setting as off, although it cannot know. */
+const Setting = ({ label, ok, health }) =>
+  html`<${Check} label=${label} ok=${ok} text=${ok || health.broker.ready ? undefined : "Unknown"} />`;
+
 const Posture = ({ health }) => html`
   <dl>
     <${Check} label="Authentication" ok=${health.bus_auth === "enforce"} text=${capitalize(health.bus_auth)} />
-    <${Check} label="Access control" ok=${health.acl} />
-    <${Check} label="Durable writes" ok=${health.store.durable && health.broker.durable} />
-    <${Check} label="TLS" ok=${health.tls} />
+    <${Setting} label="Access control" ok=${health.acl} health=${health} />
+    <${Setting} label="Durable writes" ok=${health.store.durable && health.broker.durable} health=${health} />
+    <${Setting} label="TLS" ok=${health.tls} health=${health} />
     <${Certificate} label="Certificate" expires=${health.tls_expires} />
-    ${health.cluster && html`<${Check} label="Route TLS" ok=${health.route_tls} />`}
+    ${health.cluster && html`<${Setting} label="Route TLS" ok=${health.route_tls} health=${health} />`}
     <${Certificate} label="Route certificate" expires=${health.route_tls_expires} />
     ${health.broker.replicas
       .filter((replica) => replica.node === health.node)
@@ -159,9 +168,23 @@ const Posture = ({ health }) => html`
     <dt>Build</dt><dd>${health.build}</dd>
   </dl>`;
 
-function NodeCard({ node: { name, url, health, error }, leader }) {
-  let [label, tone] = health ? [capitalize(health.status), "warn"] : ["Unreachable", "bad"];
-  if (health?.status === "ok") [label, tone] = ["Healthy", "good"];
+function labelNode({ url, health, alive }) {
+  if (health) return health.status === "ok" ? ["Healthy", "good"] : [capitalize(health.status), "warn"];
+  if (alive) return url ? ["Unreachable", "warn"] : ["Running", ""];
+  return ["Unreachable", "bad"];
+}
+
+function explainSilence({ error, alive }) {
+  const sentences = [];
+  if (alive) sentences.push("The other nodes hear from it, but this interface has no address at which it answers.");
+  if (alive === false) sentences.push("The other nodes do not hear from it.");
+  if (error) sentences.push(capitalize(error));
+  return sentences.join(" ");
+}
+
+function NodeCard({ node, leader }) {
+  const { name, url, health } = node;
+  const [label, tone] = labelNode(node);
   return html`
     <section class="card node" aria-label="Node ${name}">
       <div class="row">
@@ -169,9 +192,8 @@ function NodeCard({ node: { name, url, health, error }, leader }) {
         ${health && leader === name && html`<${Badge} tone="info">Leader<//>`}
         <${Badge} tone=${tone}>${label}<//>
       </div>
-      <p><small>${url}</small></p>
-      ${health && html`<${Posture} health=${health} />`}
-      ${(health?.reasons ?? [error]).map((reason) => html`<p class="notice ${tone}">${reason}</p>`)}
+      <p><small>${url ?? "Address unknown"}</small></p>
+      ${health ? html`<${Posture} health=${health} />` : html`<p class="notice ${tone}">${explainSilence(node)}</p>`}
     </section>`;
 }
 
@@ -187,22 +209,66 @@ function StreamRow([name, { leader, replicas, quorum, behind }], unreachable) {
     </tr>`;
 }
 
-function ClusterView(nodes) {
+const canServe = ({ broker, store, cluster, reason_codes }) =>
+  broker.ready &&
+  store.quorum !== false &&
+  cluster?.quorum !== false &&
+  !Object.values(reason_codes).includes("messages-unwritable");
+
+/** Say whether the bus works. `error` is this interface's own failure to use it. */
+function judgeBus(reports, hasReasons, error) {
+  if (!reports.length)
+    return { tone: "bad", title: "No node answers", text: "The bus is down, or this machine cannot reach it." };
+  if (!reports.some(canServe))
+    return { tone: "bad", title: "The bus does not work", text: "No node that answers can store messages." };
+  if (error) return { tone: "warn", title: "This interface cannot use the bus", text: capitalize(error) };
+  if (hasReasons)
+    return { tone: "warn", title: "The bus works, but is degraded", text: "Messages are stored and delivered." };
+  return {
+    tone: "good",
+    title: "The bus works",
+    text: "Messages are stored and delivered, and no node reports a problem.",
+  };
+}
+
+/** Return each reason once, with the names of the nodes that report it. */
+function listReasons(nodes) {
+  const reporters = new Map();
+  for (const { name, health } of nodes) {
+    for (const reason of health?.reasons ?? []) reporters.set(reason, [...(reporters.get(reason) ?? []), name]);
+  }
+  const unreachable = nodes.filter((node) => labelNode(node)[0] === "Unreachable");
+  return [
+    ...unreachable.map(({ name }) => html`<li><strong>${name}</strong> does not answer.</li>`),
+    ...[...reporters].map(([reason, names]) => html`<li><strong>${names.join(", ")}:</strong> ${reason}</li>`),
+  ];
+}
+
+function describeQuorum(cluster, isSingle) {
+  if (isSingle) return "Not needed";
+  if (!cluster) return "Unknown";
+  return cluster.quorum ? "Yes" : "Lost";
+}
+
+function ClusterView({ nodes, error }) {
   const reports = nodes.map((node) => node.health).filter(Boolean);
   const cluster = (reports.find((report) => report.cluster?.quorum) ?? reports[0])?.cluster;
-  const unreachable = nodes.filter((node) => !node.health).map((node) => node.name);
-  const healthy = nodes.every((node) => node.health?.status === "ok");
-  let [status, tone] = healthy ? ["Healthy", "good"] : ["Degraded", "warn"];
-  if (!reports.length || cluster?.quorum === false) [status, tone] = [cluster ? "No quorum" : "Unreachable", "bad"];
+  const unreachable = nodes.filter((node) => !node.health && !node.alive).map((node) => node.name);
+  const reasons = listReasons(nodes);
+  const { tone, title, text } = judgeBus(reports, reasons.length > 0, error);
+  const detail = html`${text}${reasons.length > 0 && html`<ul class="reasons">${reasons}</ul>`}`;
+  const isSingle = nodes.length === 1 && reports[0]?.store.engine === "sqlite";
+  const size = Math.max(nodes.length, cluster?.size ?? 0);
   return html`
+    <${Summary} tone=${tone} title=${title} detail=${detail} icon=${tone === "good" ? "check" : "server"} />
     <div class="tiles">
-      <${Stat} label="Status" value=${status} tone=${tone} />
-      <${Stat} label="Reachable" value="${reports.length} of ${plural(Math.max(nodes.length, cluster?.size ?? 0), "node")}" />
-      <${Stat} label="Leader" value=${cluster?.leader ?? (cluster === null ? "Single node" : "None")} />
+      <${Stat} label="Reachable" value="${reports.length} of ${plural(size, "node")}" />
+      <${Stat} label="Quorum" value=${describeQuorum(cluster, isSingle)} />
+      <${Stat} label="Leader" value=${isSingle ? "Single node" : cluster ? (cluster.leader ?? "None") : "Unknown"} />
     </div>
-    <div class="tiles">${nodes.map((node) => html`<${NodeCard} key=${node.url} node=${node} leader=${cluster?.leader} />`)}</div>
+    <div class="tiles">${nodes.map((node) => html`<${NodeCard} key=${node.name} node=${node} leader=${cluster?.leader} />`)}</div>
     ${
-      cluster &&
+      Object.keys(cluster?.streams ?? {}).length > 0 &&
       html`
       <${Table} label="Replication" columns=${["Stream", "Leader", "Replicas", "State"]}>
         ${Object.entries(cluster.streams).map((stream) => StreamRow(stream, unreachable))}
@@ -212,4 +278,8 @@ function ClusterView(nodes) {
 
 export const Cluster = ({ state }) => html`
   <${Header} title="Cluster" subtitle="Live health and security posture, as each node reports it" />
-  <div class="page" tabindex="0"><${Fresh} resource=${useFreshResource("nodes", state, HEALTH_INTERVAL_MS)}>${ClusterView}<//></div>`;
+  <div class="page" tabindex="0">
+    <${Fresh} resource=${useFreshResource("nodes", state, HEALTH_INTERVAL_MS)}>
+      ${(nodes) => html`<${ClusterView} nodes=${nodes} error=${state.error} />`}
+    <//>
+  </div>`;

@@ -1,5 +1,5 @@
 // The Status page, which says whether the sources in the user's rooms are all right, and each source's own page.
-import { Badge, Empty, Header, html, Icon, Loaded } from "../common/components.js";
+import { Badge, Empty, Header, html, Icon, Loaded, Summary } from "../common/components.js";
 import { capitalize, formatDateTime, formatDuration, plural } from "../common/format.js";
 import { useFreshResource } from "../common/freshness.js";
 import { formatSchedule, History, MINUTE, Strip } from "./checks.js";
@@ -21,7 +21,6 @@ const STATES = {
   ok: { group: "fine", tone: "good", label: "OK" },
   quiet: { group: "fine", tone: "", label: "No open alerts" },
 };
-const ICONS = { good: "check", bad: "bell", warn: "cloud-off" };
 
 const rank = (source) => Object.keys(STATES).indexOf(source.state);
 
@@ -53,12 +52,6 @@ function summarize(sources) {
     return { tone: "warn", title: `The state of ${plural(count("unknown"), "source")} is unknown`, detail };
   return { tone: "", title: "No source reports a problem", detail };
 }
-
-const Summary = ({ tone, title, detail }) => html`
-  <div class="row notice status-summary ${tone}" role="status">
-    <${Icon} icon=${ICONS[tone] ?? "clock"} />
-    <div><h2>${title}</h2>${detail}</div>
-  </div>`;
 
 function formatRelative(at) {
   const age = Date.now() / 1000 - at;

@@ -140,11 +140,8 @@ export function Phones() {
   return html`
     <section class="card recovery phones">
       <h2>Phones</h2>
-      ${
-        origin
-          ? html`<p>A paired phone chats through this device, at <code class="address">${origin}</code>.</p>`
-          : html`<p>To chat from a phone, run <code>unibus ui --public-url https://NAME</code> on a machine that is always on.</p>`
-      }
+      ${origin && html`<p>A paired phone chats through this device, at <code class="address">${origin}</code>.</p>`}
+      ${resource.data && !origin && html`<p>To chat from a phone, run <code>unibus ui --public-url https://NAME</code> on a machine that is always on.</p>`}
       <${BrowserList} resource=${resource} />
     </section>`;
 }

@@ -43,6 +43,7 @@ export function NeedsAttention({ state }) {
       <${ErrorText} error=${items.error} />
       ${outbox.filter((entry) => entry.error).map((entry) => html`<${PendingMessage} key=${entry.id} entry=${entry} state=${state} />`)}
       ${gaps.length > 0 && html`<p class="notice warn" role="status">This list may be incomplete.${gaps.map((gap) => html`<br />${gap}`)}</p>`}
+      ${state.error && html`<p class="notice warn" role="status">This list may be out of date, because the bus cannot be reached.</p>`}
       ${!items.data && !items.error && html`<${Loading} />`}
       ${listed.filter((message) => !isTaken(message)).map(toCard)}
       ${requests.map(MessageRequest)}

@@ -35,12 +35,13 @@ async def test_demo_shows_a_question_an_alert_and_a_fleet(tmp_path: Path) -> Non
         [fleet] = (room for room in state["rooms"] if room["name"] == "fleet")
         assert fleet["level"] == "mentions"  # or every report would notify
 
-        async def fleet_shows(text: str) -> bool:
-            return text in str(await call(page, f"rooms/{fleet['id']}/older"))
+        assert json.loads(printed)["url"].endswith(f"&latest={fleet['id']}")
 
-        await eventually(lambda: fleet_shows("db-1"))
-        await call(page, f"rooms/{fleet['id']}/messages", id="command", text="/status")
-        await eventually(lambda: fleet_shows("4 GB free"))
+        async def all_machines_have_reported() -> bool:
+            latest = await call(page, f"rooms/{fleet['id']}/latest")
+            return latest is not None and sum(bool(report["fields"]) for report in latest["reports"]) == 8
+
+        await eventually(all_machines_have_reported)
 
     demo.terminate()
     assert newcomer.finish(demo).status == 0

@@ -5,6 +5,9 @@ declare module "htm" {
 }
 
 declare module "preact" {
+  export class Component {
+    props: Record<string, unknown>;
+  }
   export function createContext(initial?: unknown): { Provider: unknown };
   export function h(type: unknown, props: object, ...children: unknown[]): unknown;
   export function render(content: unknown, parent: Element): void;

@@ -359,13 +359,14 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
         tasks = BackgroundTasks(lambda name, error: print_note(f"{name} failed: {error}"))
         stack.push_async_callback(tasks.close)
         tasks.spawn(ask_sample_question(profile), "the sample question")
-        await start_sample_fleet(profile, tasks)
+        fleet_id = await start_sample_fleet(profile, tasks)
         gateway, secret = await add_sample_sources(profile)
         await _start_demo_gateway(gateway, stack)
         link = await stack.enter_async_context(serve_ui(Account(profile), port or 0))
         headers = f"-H 'Authorization: Bearer {secret}' -H 'Priority: urgent'"
         curl = f"curl {headers} -d 'The cellar is flooding' {gateway.url}/{SOURCES_ROOM}"
-        _announce(cli, f"{link}&route=/attention", directory if browser else None, foreground=True, curl=curl)
+        link += f"&route=/attention&latest={fleet_id}"
+        _announce(cli, link, directory if browser else None, foreground=True, curl=curl)
         await wait_for_stop()
 
 
@@ -406,7 +407,7 @@ def _announce(cli: CliContext, link: str, redirect_directory: Path | None, *, fo
     if curl:
         result["curl"] = curl
         lines += ["send an alert from another terminal, and watch the Status page:", f"  {curl}"]
-        lines += ["open the room fleet to watch machines report, and send /status there to command a bot"]
+        lines += ["open the room fleet to watch machines report, and to see which one is silent"]
     cli.print_result(result, *lines)
     if redirect_directory is not None:
         # In a thread, because some browsers block until they exit.

@@ -64,11 +64,15 @@ async def open_security_details(page: Page) -> None:
     await page.get_by_text("Security details").click()
 
 
-async def check_screen(page: Page, name: str, text: str) -> None:
-    """Wait for `text`, and require that axe-core finds nothing serious and that the page fits the window."""
+async def check_screen(page: Page, name: str, text: str, *, part: str | None = None) -> None:
+    """Wait for `text`, and require that axe-core finds nothing serious and that the page fits the window.
+
+    The picture shows the whole window, or only the element with the selector `part`.
+    """
     await see(page, text)
     if directory := os.environ.get("UI_SCREENSHOTS"):
-        await page.screenshot(path=Path(directory, f"{name}.png"), caret="initial")
+        subject = page.locator(part) if part else page
+        await subject.screenshot(path=Path(directory, f"{name}.png"), caret="initial")
     if not await page.evaluate("'axe' in window"):
         await page.evaluate(Axe().axe_script)
     findings = await page.evaluate(

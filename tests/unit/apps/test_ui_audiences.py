@@ -74,6 +74,7 @@ EXPECTED = {
         "GET rooms/{room}/files/{blob}",
         "GET rooms/{room}/frames/{position}",
         "GET rooms/{room}/items",
+        "GET rooms/{room}/latest",
         "GET rooms/{room}/messages/{id}",
         "GET rooms/{room}/messages/{id}/body",
         "GET rooms/{room}/messages/{id}/data",

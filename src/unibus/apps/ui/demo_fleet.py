@@ -1,39 +1,46 @@
-"""The room `fleet` of `unibus ui --demo`: sample machines that keep reporting, and a bot that sums up their reports."""
+"""The room `fleet` of `unibus ui --demo`: sample machines that keep reporting, and one that has fallen silent."""
 
 import asyncio
 import random
 from functools import partial
 
-from unibus import Bot, Message, Profile, connect, retry_outages
+from unibus import Profile, connect, retry_outages
 from unibus._machine.profile_files import ProfileFile
 from unibus._util.tasks import BackgroundTasks
-from unibus._util.text import MARKDOWN
 from unibus.apps.pager.preferences.file import Preferences
-from unibus.apps.ui.demo import BOT, sample_profile
+from unibus.apps.ui.demo import sample_profile
 from unibus.profiles import new_identity
 
-_FREE_GB = {"db-1": 4, "web-1": 61, "web-2": 58}  # by machine
-_REPORT_INTERVAL = 20.0  # seconds; faster reports would scroll the bot's answer away before it is read
-_MAX_AGE = 3600  # seconds; a demo that is left running must not fill the disk
-_HINT = f"Send /status, and {BOT} lists each machine's latest report."
+# By machine: its usual CPU load in percent, its free disk space in GB, and its release.
+_MACHINES = {
+    "cache-1": (12, 88, "2.14"),
+    "db-1": (46, 4, "2.14"),
+    "db-2": (31, 212, "2.14"),
+    "web-1": (58, 61, "2.14"),
+    "web-2": (52, 58, "2.14"),
+    "web-3": (97, 57, "2.13"),
+    "worker-1": (74, 140, "2.14"),
+    "worker-2": (23, 133, "2.14"),
+}
+_SILENT_MACHINE = "web-3"  # it reports only once
+_REPORT_INTERVAL = 3.0  # seconds
+_MAX_AGE = 6 * 3600  # seconds; a demo that is left running must not fill the disk
 
 
-async def start_sample_fleet(admin: Profile, tasks: BackgroundTasks) -> None:
-    """Create the room, and run its machines and its bot in `tasks`."""
+async def start_sample_fleet(admin: Profile, tasks: BackgroundTasks) -> str:
+    """Create the room, run its machines in `tasks`, and return the room's id."""
     async with connect(profile=admin) as client:
         room = await client.create_room("fleet")
         await room.set_retention(max_age=_MAX_AGE, max_bytes=None)
-        await room.set_topic(_HINT)
-        await room.add(BOT)
-        tasks.spawn(_create_bot(room.id).serve(sample_profile(admin, BOT)), "the sample bot")
-        for name in _FREE_GB:
+        for name in _MACHINES:
             machine = sample_profile(admin, name)
             await client.admin.add_user(name, new_identity(machine.identity).card())
             await room.add(name)
     _mute_reports(admin, room.id)
-    for name in _FREE_GB:
+    for name in _MACHINES:
         report = partial(_keep_reporting, sample_profile(admin, name), room.id)
         tasks.spawn(retry_outages(report), f"the sample machine {name}")
+    return room.id
 
 
 def _mute_reports(admin: Profile, room_id: str) -> None:
@@ -43,30 +50,16 @@ def _mute_reports(admin: Profile, room_id: str) -> None:
 
 
 async def _keep_reporting(machine: Profile, room_id: str) -> None:
+    usual_cpu, free_gb, release = _MACHINES[machine.name]
+    generator = random.SystemRandom()
+    drift = 0.0
     async with connect(profile=machine, bot=True) as client:
         room = await client.room(room_id)
-        generator = random.SystemRandom()
         while True:
-            await room.send({"cpu_percent": generator.randint(5, 60), "free_gb": _FREE_GB[machine.name]})
-            await asyncio.sleep(_REPORT_INTERVAL * generator.uniform(0.5, 1.5))
-
-
-def _create_bot(room_id: str) -> Bot:
-    bot = Bot(rooms=[room_id])
-
-    @bot.command("status")
-    async def status(message: Message, _text: str) -> None:
-        """List each machine's latest report."""
-        room = await bot.client.room(room_id)
-        latest = await room.latest()
-        lines = ["The latest reports:"]
-        for name in sorted(latest.keys() & _FREE_GB.keys()):
-            report = latest[name].json()
-            lines.append(f"- **{name}**: CPU at {report['cpu_percent']}%, {report['free_gb']} GB free")
-        await message.reply("\n".join(lines), content_type=MARKDOWN)
-
-    @bot.on_message
-    async def explain(message: Message) -> None:
-        await message.reply(_HINT)
-
-    return bot
+            cpu = usual_cpu + drift
+            load = cpu / 25 + generator.uniform(0, 0.3)
+            await room.send({"cpu_percent": round(cpu), "load": round(load, 1), "free_gb": free_gb, "release": release})
+            if machine.name == _SILENT_MACHINE:
+                return
+            drift = 0.75 * drift + generator.uniform(-3, 3)
+            await asyncio.sleep(_REPORT_INTERVAL * generator.uniform(0.7, 1.3))

@@ -1,17 +1,20 @@
 """Reading, searching, sending and deleting messages."""
 
 import asyncio
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TypeVar
 
 from aiohttp import web
 
 from unibus import Message, Position, QuestionState
+from unibus._errors import UnreachableError
 from unibus._util.text import MARKDOWN
 from unibus.apps._rendering.body import choose_content_type, may_be_code
 from unibus.apps.ui.routes.table import RENDER_QUOTA, Audience, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
+from unibus.apps.ui.views.latest import LatestView, report_view
 from unibus.apps.ui.views.messages import (
     BodyView,
     MessageView,
@@ -38,8 +41,12 @@ async def _in_renderer(call: Call, job: Callable[[], _Result]) -> _Result:
 
 async def _render(call: Call, messages: list[Message]) -> list[MessageView]:
     remaining = message_views(messages, call.client, call.session.describe_local_keys())
-    views: list[MessageView] = []
-    while len(views) < len(messages):
+    return await _render_in_slices(call, remaining, len(messages))
+
+
+async def _render_in_slices(call: Call, remaining: Iterator[_Result], count: int) -> list[_Result]:
+    views: list[_Result] = []
+    while len(views) < count:
         views += await _in_renderer(call, lambda: take_slice(remaining))
     return views
 
@@ -78,6 +85,34 @@ async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
     if params.live and not call.feed.is_recent(params.after):
         return None
     return await _render(call, await call.feed.newer(params.after))
+
+
+class _LatestCursor(Params):
+    load: str = ""
+    after: int = 0
+
+
+@routes.get("/api/rooms/{room}/latest", Audience.PAIRED)
+async def _list_latest(call: Call, params: _LatestCursor) -> LatestView | None:
+    """Return what has changed among the members' latest messages, or None while they are being loaded."""
+    feed = call.feed
+    if not call.session.is_online or feed.error:  # or every member would seem to fall silent
+        raise UnreachableError(feed.error or "the connection to the bus is lost")
+    latest = feed.latest
+    if not feed.is_loaded or not await latest.refresh():
+        return None
+    messages = latest.list_changed(params.after if params.load == latest.load_id else 0)
+    behind_since = latest.behind_since
+    view = LatestView(
+        load=latest.load_id,
+        revision=latest.revision,
+        members=[handle for handle, role in call.room.members.items() if role != "reader"],
+        reports=[],
+        as_of=behind_since or time.time(),
+        behind=behind_since is not None,
+    )
+    view.reports = await _render_in_slices(call, map(report_view, messages), len(messages))  # the reader moves on
+    return view
 
 
 class _Items(Params):

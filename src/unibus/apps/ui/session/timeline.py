@@ -1,4 +1,4 @@
-"""Adds what a page needs to a room's feed: its counters, older messages, the search and deletions."""
+"""Adds what a page needs to a room's feed: its counters, older and latest messages, the search and deletions."""
 
 import secrets
 import time
@@ -14,6 +14,7 @@ from unibus.apps.pager.rooms.feed import PAGE_SIZE, RECENT_BYTES, SEARCH_PAGE_SI
 from unibus.apps.pager.rooms.kinds import is_incoming
 from unibus.apps.pager.rooms.state import Summary
 from unibus.apps.ui.session.cards import CardStates
+from unibus.apps.ui.session.latest import LatestMessages
 from unibus.apps.ui.session.trust import Warnings
 from unibus.apps.ui.views.local_keys import LocalKeys
 from unibus.apps.ui.views.messages import drop_earlier_pings
@@ -38,11 +39,17 @@ class RoomTimeline(RoomFeed):
     ) -> None:
         super().__init__(client, room, preferences, warnings, changes, max_bytes)
         self.cards = self._create_cards()
+        self.latest = LatestMessages(room, self._report)
         self._room_changes: list[RoomChange] = []
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
         self._counted: Summary | None = None
         self._unread_count = 0
+
+    async def close(self) -> None:
+        """Stop reading and sending."""
+        await super().close()
+        await self.latest.close()
 
     def on_deleted(self, event: Event) -> None:
         """Remove a deleted message here and from open pages."""
@@ -147,6 +154,12 @@ class RoomTimeline(RoomFeed):
     def _create_cards(self) -> CardStates:
         return CardStates(self.room, partial(self.newer, limit=SEARCH_PAGE_SIZE))
 
+    def _remember(self, message: Message) -> None:
+        super()._remember(message)
+        self.latest.add(message)
+
     def _reset_state(self, end: Position) -> None:
         super()._reset_state(end)
+        self.latest.clear()
+        self.latest.position = self.last
         self.cards = self._create_cards()

@@ -1,7 +1,6 @@
 // The application shell: routing, warnings and shortcuts.
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { Chat } from "./chat/chat.js";
 import { setOnline } from "./chat/outbox.js";
 import { administrator, paired, post } from "./common/api.js";
 import { Empty, Header, html, Icon, showFailure, useWindowEvent, Waiting } from "./common/components.js";
@@ -20,6 +19,7 @@ import { PushBanner, useClosingRead } from "./phone/push.js";
 import { Start } from "./phone/start.js";
 import { Invitation } from "./rooms/invitation.js";
 import { createRoom } from "./rooms/room.js";
+import { RoomScreen } from "./rooms/screen.js";
 import { useServerState } from "./shell/connection.js";
 import { FirstView, findDefaultRoom } from "./shell/first-view.js";
 import { listPages, listRooms, openSwitcher, Sidebar } from "./shell/sidebar.js";
@@ -96,7 +96,7 @@ function Workspace({ state }) {
   const page = Object.hasOwn(fixedPages, route) ? fixedPages[route] : listPages()[route]?.view;
   const Elsewhere = state.session?.hosted ? NoRoomYet : administrator ? NoRoom : NotHere;
   const Fallback = !route && (state.waiting || findDefaultRoom(state)) ? FirstView : Elsewhere;
-  const View = invitation ? Invitation : index >= 0 ? Chat : (page ?? Fallback);
+  const View = invitation ? Invitation : index >= 0 ? RoomScreen : (page ?? Fallback);
   const main = useRef();
   const online = !state.error && !state.stopped;
   useWindowEvent("hashchange", () => setPath(location.hash.slice(2)));

@@ -1,11 +1,8 @@
-// A room's screen: timeline, composer, file drop and search.
+// A room's chat: timeline, composer, file drop and search.
 import { useCallback, useEffect, useState } from "preact/hooks";
 import { post, useResource } from "../common/api.js";
-import { Empty, Header, html, Icon, IconButton, Panel, useFocused, useWindowEvent } from "../common/components.js";
-import { plural } from "../common/format.js";
-import { hasHosts, hostNames, listHosts } from "../common/hosts.js";
-import { LevelButton } from "../notifications/settings.js";
-import { RoomSnoozes } from "../notifications/snoozes.js";
+import { Empty, html, Icon, IconButton, Panel, useWindowEvent } from "../common/components.js";
+import { RoomHeader } from "../rooms/header.js";
 import { RoomDetails } from "../rooms/room.js";
 import { Composer } from "./composer.js";
 import { send } from "./outbox.js";
@@ -22,26 +19,16 @@ function readOnlyReason(room) {
   return room.role === "reader" && "You can read this room. Ask an owner if you need to write.";
 }
 
-const Subtitle = ({ room, topic }) =>
-  html`${plural(room.members, "member")}${!hasHosts(room) && " · End-to-end encrypted"}${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
-
-/** This has a line of its own, because a phone would cut it off in the subtitle. */
-const Readers = ({ room }) => html`
-  ${room.other_hosts.length > 0 && html`<p class="readers notice warn">Readable by ${hostNames(...listHosts(room))}</p>`}
-  ${room.former_hosts.length > 0 && html`<p class="readers notice">Earlier messages are readable by ${hostNames(...room.former_hosts)}</p>`}`;
-
 /** `target` is the message that a notification leads to. */
-export function Chat({ state, room, target }) {
+export function Chat({ state, room, target, topic, onView }) {
   const store = useMessageStore(room, target);
   const states = useItemStates(state, room, store);
-  const focused = useFocused();
   const [panel, setPanel] = useState();
   const [replyTarget, setReply] = useState();
   const reply = replyTarget && !store.isDeleted(replyTarget) ? replyTarget : null;
   const [files, setFiles] = useStagedFiles(room.id);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
-  const topic = useResource(`rooms/${room.id}/topic`, `${room.head} ${!state.error}`).data;
   const readOnly = readOnlyReason(room);
   const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
 
@@ -74,9 +61,6 @@ export function Chat({ state, room, target }) {
     // Otherwise a reload or a restart would return to this message, instead of showing what is unread.
     if (!hasNavigated) location.replace(`#/${room.id}`);
   });
-  useEffect(() => {
-    if (focused) post(`rooms/${room.id}/visit`).catch(console.warn);
-  }, [focused]);
   useWindowEvent("keydown", (event) => {
     if (event.code === "KeyF" && event.shiftKey && (event.ctrlKey || event.metaKey)) setPanel("Search");
   });
@@ -84,17 +68,10 @@ export function Chat({ state, room, target }) {
   return html`
     <div class="chat" onDragOver=${onDrag} onDragLeave=${onDrag} onDrop=${onDrag}>
       <div class="conversation">
-        <${Header} title=${room.label} subtitle=${html`<${Subtitle} room=${room} topic=${topic} />`}>
-          ${
-            room.role &&
-            html`
-            <${LevelButton} room=${room} />
-            <${IconButton} icon="search" label="Search" ...${toggle("Search")} />
-            <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />`
-          }
+        <${RoomHeader} room=${room} topic=${topic} view="Chat" onView=${onView}>
+          <${IconButton} icon="search" label="Search" ...${toggle("Search")} />
+          <${IconButton} icon="users" label="Room details" ...${toggle("Room details")} />
         <//>
-        <${Readers} room=${room} />
-        <div class="snoozes"><${RoomSnoozes} room=${room} /></div>
         <${Timeline} key=${room.timeline} state=${state} room=${room} changes=${changes.data ?? []}
           store=${store} states=${states} onReply=${!readOnly && setReply} onReveal=${onReveal} />
         ${

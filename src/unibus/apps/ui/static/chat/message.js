@@ -3,7 +3,7 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get, post } from "../common/api.js";
 import { Avatar, Badge, html, Icon, IconButton, openDialog, useSeen } from "../common/components.js";
 import { formatMoment, formatTime, plural } from "../common/format.js";
-import { useRevokedDevice } from "../devices/notices.js";
+import { RevokedDevice, useRevokedDevice } from "../devices/notices.js";
 import { SnoozeBadge, SnoozeButton } from "../notifications/snoozes.js";
 import { AlertCard, AlertStatus, judge } from "./alert.js";
 import { Attachment } from "./attachment.js";
@@ -72,11 +72,6 @@ const Actions = ({ room, message, onReply, canDelete }) => html`
     <${IconButton} icon="code" label="View source" onClick=${() => openSource(room, message)} />
     ${canDelete && html`<${IconButton} icon="trash" label="Delete" onClick=${() => confirmDelete(room, message)} />`}
   </div>`;
-
-const RevokedDevice = ({ name }) => html`
-  <small title="This was sent before the device was revoked. If it was stolen, the thief may have written this.">
-    from ${name}, since revoked
-  </small>`;
 
 /**
  * `status` is the state of its question or series, and `earlier` are the messages that are folded under it. Outside its

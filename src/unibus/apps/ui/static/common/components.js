@@ -1,11 +1,26 @@
 // Building blocks that every screen uses.
 import htm from "htm";
-import { createContext, h, render } from "preact";
+import { Component, createContext, h, render } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { request } from "./api.js";
 import { capitalize, formatUnread, toName } from "./format.js";
 
 export const html = htm.bind(h);
+
+/**
+ * Return a component that is drawn again only when one of its props changes. `useMemo` around markup does the same, but
+ * the markup keeps the tree in which it was first drawn, so a list that changes all the time would leak memory.
+ */
+export const memo = (View) =>
+  class extends Component {
+    shouldComponentUpdate(next) {
+      return Object.keys({ ...this.props, ...next }).some((name) => this.props[name] !== next[name]);
+    }
+
+    render() {
+      return h(View, this.props);
+    }
+  };
 
 export const isTouch = () => matchMedia("(pointer: coarse)").matches;
 

@@ -32,5 +32,10 @@ export function RevokedDevicesProvider({ state, children }) {
   return html`<${RevokedDevices.Provider} value=${data}>${children}<//>`;
 }
 
+export const RevokedDevice = ({ name }) => html`
+  <small class="revoked-device" title="This was sent before the device was revoked. If it was stolen, the thief may have written this.">
+    from ${name}, since revoked
+  </small>`;
+
 /** Return the name of the device with this id if it has been revoked. */
 export const useRevokedDevice = (id) => useContext(RevokedDevices)?.[id];

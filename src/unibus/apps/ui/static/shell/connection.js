@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { fetchApi, paired, readEvents, setToken, sleep } from "../common/api.js";
 import { unlockStash } from "../common/stash.js";
 import { followPaired } from "../phone/session.js";
+import { rememberView } from "../rooms/screen.js";
 import { followShared } from "./tabs.js";
 
 const RETRY_MS = 1000;
@@ -17,6 +18,7 @@ function takeLinkToken() {
   const token = fields.get("token");
   if (token) {
     localStorage.setItem("token", token);
+    if (fields.has("latest")) rememberView(fields.get("latest"), "Latest"); // the demo's fleet
     history.replaceState(null, "", fields.has("route") ? `/#${fields.get("route")}` : "/");
   }
   return token;

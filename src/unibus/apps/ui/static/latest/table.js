@@ -1,0 +1,113 @@
+// The Latest view's table. Keys and values are a member's text, and are never inserted as markup.
+import { useMemo, useRef } from "preact/hooks";
+import { html, Icon, memo } from "../common/components.js";
+import { formatExactTime } from "../common/format.js";
+import { RevokedDevice, useRevokedDevice } from "../devices/notices.js";
+import { arrange, describeRest, findField, formatAge } from "./layout.js";
+
+const SPARKLINE = { width: 72, height: 16 };
+const MAX_NUMBER_CHARS = 10;
+
+function Sparkline({ values }) {
+  const { width, height } = SPARKLINE;
+  const low = Math.min(...values) / 2; // halved, so that no difference overflows
+  const range = Math.max(...values) / 2 - low;
+  const points = values.map((value, index) => {
+    const share = range ? (value / 2 - low) / range : 0.5;
+    return `${((index * width) / (values.length - 1)).toFixed(1)},${((1 - share) * height).toFixed(1)}`;
+  });
+  return html`<svg class="sparkline ${range ? "" : "flat"}" viewBox="0 0 ${width} ${height}" preserveAspectRatio="none" aria-hidden="true">
+    <polyline points=${points.join(" ")} />
+  </svg>`;
+}
+
+/** Round a fraction such as 0.30000000000000004. The cell's tooltip has all digits. */
+function formatNumber({ text, number }) {
+  if (text.length <= MAX_NUMBER_CHARS || Number.isSafeInteger(number)) return text;
+  return `${Number(number.toPrecision(6))}`;
+}
+
+function Cell({ name, field, samples }) {
+  if (!field) return html`<td />`;
+  if (field.number === null) return html`<td data-label=${name} title=${field.text}><bdi>${field.text}</bdi></td>`;
+  const values = samples.map((sample) => sample.numbers.get(name)).filter((value) => value !== undefined);
+  return html`
+    <td data-label=${name} title=${field.text}>
+      <div class="number"><span>${formatNumber(field)}</span>${values.length > 1 && html`<${Sparkline} values=${values} />`}</div>
+    </td>`;
+}
+
+function Content({ report, samples, columns, hasRest }) {
+  const span = columns.length + Number(hasRest);
+  if (!report) return html`<td class="text" colspan=${span} />`;
+  if (report.deleted) return html`<td class="text muted" colspan=${span}><em>Deleted</em></td>`;
+  const rest = describeRest(report, columns);
+  const toText = (colspan) =>
+    html`<td class="text" colspan=${colspan} title=${rest}>${rest && html`<bdi>${rest}</bdi>`}</td>`;
+  if (!columns.some((key) => findField(report, key))) return toText(span);
+  return html`
+    ${columns.map((key) => html`<${Cell} name=${key} field=${findField(report, key)} samples=${samples} />`)}
+    ${hasRest && toText(1)}`;
+}
+
+const Row = memo(({ handle, report, samples, age, isMe, columns, hasRest }) => {
+  const revokedDevice = useRevokedDevice(report?.device);
+  return html`
+    <tr>
+      <th scope="row" title=${handle}>
+        ${handle}${isMe && html` <small>you</small>`}
+        ${revokedDevice && html`<${RevokedDevice} name=${revokedDevice} />`}
+      </th>
+      <td class="age ${age === "just now" || isMe ? "muted" : ""}" title=${report && formatExactTime(report.at)}>${age}</td>
+      <${Content} report=${report} samples=${samples} columns=${columns} hasRest=${hasRest} />
+    </tr>`;
+});
+
+function Heading({ label, column, name, sort, onSort }) {
+  const isSorted = sort.column === column && sort.key === name;
+  const direction = sort.descending ? "descending" : "ascending";
+  const descending = isSorted ? !sort.descending : column === "age" || column === "field";
+  return html`
+    <th scope="col" class=${column} aria-sort=${isSorted ? direction : null}>
+      <button title=${label} onClick=${() => onSort({ column, key: name, descending })}>
+        <bdi>${label}</bdi><${Icon} icon="arrow-down" />
+      </button>
+    </th>`;
+}
+
+/** While `isHeld`, return the value from before, unless `version` changes. */
+function useHeld(value, isHeld, version) {
+  const held = useRef();
+  if (!isHeld || held.current?.version !== version) held.current = { value, version };
+  return held.current.value;
+}
+
+/** While `isHeld`, the cells change but nothing moves, until the user sorts or changes the `filter`. */
+export const LatestTable = memo(({ rows, filter, asOf, me, sort, onSort, isHeld, onHold }) => {
+  const layout = arrange(rows, filter, sort, asOf);
+  const { keys, hasRest, handles } = useHeld(layout, isHeld, JSON.stringify([sort, filter]));
+  const columns = useMemo(() => keys, [JSON.stringify(keys)]); // a new array would redraw every row
+  const byHandle = new Map(rows.map((row) => [row.handle, row]));
+  function toRow(handle) {
+    const row = byHandle.get(handle);
+    const absence = row ? "No message" : "Cannot send";
+    const age = row?.report ? formatAge(asOf - row.report.at) : absence;
+    return html`<${Row} key=${handle} handle=${handle} ...${row} age=${age} isMe=${handle === me} columns=${columns} hasRest=${hasRest} />`;
+  }
+  const sorting = { sort, onSort };
+  return html`
+    <div class="card latest-table" role="region" aria-label="Latest messages" tabindex="0">
+      <table>
+        <thead>
+          <tr>
+            <${Heading} label="Name" column="name" ...${sorting} />
+            <${Heading} label="Last message" column="age" ...${sorting} />
+            ${columns.map((key) => html`<${Heading} key=${key} label=${key || '""'} column="field" name=${key} ...${sorting} />`)}
+            ${hasRest && html`<${Heading} label=${columns.length ? "Other" : "Message"} column="message" ...${sorting} />`}
+          </tr>
+        </thead>
+        <tbody onPointerEnter=${() => onHold(true)} onPointerLeave=${() => onHold(false)}>${handles.map(toRow)}</tbody>
+      </table>
+      ${!handles.length && html`<p>No member’s name contains “${filter}”.</p>`}
+    </div>`;
+});

@@ -1,0 +1,147 @@
+"""A room's Latest view shows which machine is silent."""
+
+import asyncio
+import json
+import re
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Locator, Page, expect
+
+from tests.support.builders import identity
+from tests.support.bus import RunningBus
+from tests.support.cli import CliUser
+from tests.support.ui import account_of
+from tests.system.ui.pages import OpenPage, bodies, check_screen, check_variants, press, see, visit
+from unibus import connect
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+MACHINES = ("db", "web-2", "web-10")
+HOSTILE = {"cpu": "<img src=x onerror=alert(1)>\u202e", "__proto__": 1, "Name": "x" * 5000, "disk": -1.7e308}
+
+
+def names(page: Page) -> Locator:
+    return page.get_by_role("rowheader")
+
+
+def row(page: Page, handle: str) -> Locator:
+    return page.get_by_role("row").filter(has=page.get_by_title(handle, exact=True))
+
+
+async def test_latest_view(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap("watcher", *MACHINES)
+    async with AsyncExitStack() as stack:
+        ada = await stack.enter_async_context(node.connect_as("ada"))
+        room = await ada.create_room("fleet")
+        await room.add("watcher", role="reader")
+        for name in MACHINES:
+            await room.add(name)
+        clients = [await stack.enter_async_context(node.connect_as(name)) for name in MACHINES]
+        db, web2, web10 = [await client.room(room.id) for client in clients]
+        await db.send({"cpu": 9, "disk": 0.1 + 0.2})
+        await web2.send('{"cpu": 10, "disk": 7}')  # as a line from `unibus send`, without a content type
+
+        page = await open_page(account_of("ada", node.url, tmp_path))
+        await expect(bodies(page)).to_have_count(2)
+        await press(page, "Latest")
+        await expect(page.get_by_role("button", name="Latest", exact=True)).to_be_focused()
+        await expect(page.get_by_role("columnheader")).to_have_text(["Name", "Last message", "cpu", "disk"])
+        await expect(names(page)).to_have_text(["ada you", "web-10", "db", "web-2"])
+        await expect(row(page, "db").get_by_role("cell")).to_have_text([re.compile("now|ago"), "9", "0.3"])
+        await expect(row(page, "web-10")).to_contain_text("No message")
+
+        # Sorting and filtering work by keyboard, and rows do not move under the pointer.
+        await press(page, "cpu")
+        await expect(names(page)).to_have_text(["web-2", "db", "ada you", "web-10"])
+        await row(page, "db").hover()
+        await see(page, "Rows stay in place")
+        await db.send({"cpu": 99, "disk": 1})
+        await expect(row(page, "db")).to_contain_text("99")
+        await expect(names(page)).to_have_text(["web-2", "db", "ada you", "web-10"])
+        await page.mouse.move(0, 0)
+        await expect(names(page)).to_have_text(["db", "web-2", "ada you", "web-10"])
+        await page.get_by_label("Filter by name").fill("WEB")
+        await expect(names(page)).to_have_text(["web-2", "web-10"])
+        await page.get_by_label("Filter by name").fill("")
+
+        # A deleted message leaves the row and its sparklines.
+        await expect(row(page, "db").locator("polyline")).to_have_count(2)
+        await (await db.history(1))[0].delete()
+        await expect(row(page, "db").get_by_role("cell").nth(1)).to_have_text("Deleted")
+        await db.send({"cpu": 9, "disk": 1})
+        await expect(row(page, "db").locator("polyline").first).to_have_attribute("points", "0.0,8.0 72.0,8.0")
+
+        # One member can neither add columns nor insert markup.
+        await web10.send(HOSTILE)
+        await expect(row(page, "web-10")).to_contain_text("<img src=x onerror=alert(1)>⟨U+202E⟩")
+        await expect(page.get_by_role("columnheader")).to_have_text(["Name", "Last message", "cpu", "disk", "Other"])
+        await room.send("Replacing the disk of db today")
+
+        spare = identity("spare")
+        await clients[0].devices.add("spare", spare)
+        async with connect(node.url, spare) as thief:
+            await (await thief.room(room.id)).send({"cpu": 0, "disk": 0})
+        await clients[0].devices.revoke("spare")
+        await expect(row(page, "db")).to_contain_text("from spare, since revoked")
+        await check_variants(page, "latest-hostile", "Replacing the disk")
+        assert await page.locator(".latest-table").evaluate("table => table.scrollWidth <= table.clientWidth")
+        await ada.admin.revoke_user("web-10")
+        await expect(row(page, "web-10")).to_have_count(0)
+
+        # A link to a message opens the chat, but the browser remembers the choice.
+        [message] = await room.history(1)
+        await page.evaluate("(route) => { location.hash = route; }", f"/{room.id}/{message.position}/{message.id}")
+        await expect(page.locator(".revealed")).to_be_visible()
+        await page.wait_for_url(re.compile(f"#/{room.id}$"))
+        await page.reload()
+        await expect(names(page)).to_have_count(3)
+
+    # Without a connection the ages stand still, whatever the browser's clock says.
+    await node.kill()
+    await check_variants(page, "latest-offline", "The connection to the bus is lost")
+    ages = await page.locator("td.age").all_inner_texts()
+    await page.evaluate("() => { const now = Date.now; Date.now = () => now() + 3_600_000; }")
+    await press(page, "Last message", "Last message", "Last message")
+    assert sorted(await page.locator("td.age").all_inner_texts()) == sorted(ages)
+    await node.launch()
+    await see(page, "3 members can send")
+
+
+async def test_nothing_is_shown_as_empty_before_it_is_loaded(
+    node: RunningBus, open_page: OpenPage, tmp_path: Path
+) -> None:
+    await node.bootstrap()
+    async with node.connect_as("ada") as ada:
+        await (await ada.create_room("fleet")).send({"cpu": 9})
+    page = await open_page(account_of("ada", node.url, tmp_path))
+    await expect(bodies(page)).to_have_count(1)
+    await page.route("**/latest?*", lambda route: route.fulfill(body="null"))  # as while the node is slow
+    await press(page, "Latest")
+    await see(page, "Loading the latest message of 1 member")
+
+    await node.kill()
+    await page.unroute("**/latest?*")
+    await see(page, "Could not load the latest messages")
+    await visit(page, "Needs attention")
+    await see(page, "This list may be out of date")
+    await visit(page, "Cluster")
+    await see(page, "No node answers")
+    await expect(page.locator(".stat strong")).to_have_text(["0 of 1 node", "Unknown", "Unknown"])
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+async def test_demo_opens_its_fleet_on_the_latest_view(open_page: OpenPage, tmp_path: Path) -> None:
+    newcomer = CliUser(tmp_path / "newcomer")
+    demo = newcomer.start("ui", "--demo", "--no-browser", "--json")
+    assert demo.stdout is not None
+    page = await open_page(json.loads(await asyncio.to_thread(demo.stdout.readline))["url"])
+    await visit(page, "fleet")
+    await page.set_viewport_size({"width": 1180, "height": 548})
+    await expect(row(page, "web-3")).to_contain_text("1 min ago", timeout=120_000)
+    await expect(names(page).nth(1)).to_have_text("web-3")
+    await expect(page.locator(".sparkline")).to_have_count(7 * 3)
+    await check_screen(page, "latest", "9 members can send", part="main")
+    demo.terminate()
+    assert newcomer.finish(demo).status == 0

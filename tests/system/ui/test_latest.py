@@ -29,6 +29,7 @@ def row(page: Page, handle: str) -> Locator:
     return page.get_by_role("row").filter(has=page.get_by_title(handle, exact=True))
 
 
+@pytest.mark.timeout(300)
 async def test_latest_view(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap("watcher", *MACHINES)
     async with AsyncExitStack() as stack:

@@ -68,7 +68,7 @@ function Heading({ label, column, name, sort, onSort }) {
   const direction = sort.descending ? "descending" : "ascending";
   const descending = isSorted ? !sort.descending : column === "age" || column === "field";
   return html`
-    <th scope="col" class=${column} aria-sort=${isSorted ? direction : null}>
+    <th scope="col" class=${column === "field" ? "key" : ""} aria-sort=${isSorted ? direction : null}>
       <button title=${label} onClick=${() => onSort({ column, key: name, descending })}>
         <bdi>${label}</bdi><${Icon} icon="arrow-down" />
       </button>

@@ -359,6 +359,7 @@ async def test_cluster_view_shows_a_killed_node(open_page: OpenPage, tmp_path: P
         await expect(page.get_by_label("Node n1")).to_contain_text("Unreachable")
         await expect(page.locator(".node").get_by_text("Leader", exact=True)).to_have_count(1)
         await expect(page.get_by_text(re.compile("No quorum|the broker is down"))).to_have_count(0, timeout=60_000)
+        await expect(page.get_by_label("Node n1")).to_contain_text("The other nodes do not hear from it")
         verdict = page.locator(".status-summary")
         await expect(verdict).to_contain_text(re.compile("^The bus works, but is degraded.*n1 does not answer"))
         await check_screen(page, "cluster", "2 of 3 nodes")

@@ -141,8 +141,14 @@ async def test_demo_opens_its_fleet_on_the_latest_view(open_page: OpenPage, tmp_
     await visit(page, "fleet")
     await page.set_viewport_size({"width": 1180, "height": 548})
     await expect(row(page, "web-3")).to_contain_text("1 min ago", timeout=120_000)
+    long_line = re.compile(r"(\S+ ){17}")  # for the picture
+    await expect(row(page, "db-1").locator("polyline").first).to_have_attribute("points", long_line, timeout=120_000)
     await expect(names(page).nth(1)).to_have_text("web-3")
     await expect(page.locator(".sparkline")).to_have_count(7 * 3)
     await check_screen(page, "latest", "9 members can send", part="main")
+    await page.emulate_media(color_scheme="dark")
+    await check_screen(page, "latest-dark", "9 members can send")
+    await page.set_viewport_size({"width": 390, "height": 800})
+    await check_screen(page, "latest-narrow-dark", "9 members can send")
     demo.terminate()
     assert newcomer.finish(demo).status == 0

@@ -176,7 +176,7 @@ function labelNode({ url, health, alive }) {
 
 function explainSilence({ error, alive }) {
   const sentences = [];
-  if (alive) sentences.push("The other nodes hear from it, but this interface has no address at which it answers.");
+  if (alive) sentences.push("The other nodes have recently heard from it.");
   if (alive === false) sentences.push("The other nodes do not hear from it.");
   if (error) sentences.push(capitalize(error));
   return sentences.join(" ");

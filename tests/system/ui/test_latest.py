@@ -139,6 +139,7 @@ async def test_demo_opens_its_fleet_on_the_latest_view(open_page: OpenPage, tmp_
     assert demo.stdout is not None
     page = await open_page(json.loads(await asyncio.to_thread(demo.stdout.readline))["url"])
     await visit(page, "fleet")
+    await page.mouse.move(0, 0)
     await page.set_viewport_size({"width": 1180, "height": 548})
     await expect(row(page, "web-3")).to_contain_text("1 min ago", timeout=120_000)
     long_line = re.compile(r"(\S+ ){17}")  # for the picture

@@ -7,8 +7,8 @@ such a socket, so the daemon shuts the socket down itself.
 
 import asyncio
 import contextlib
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 
 from unibus._errors import BrokerUnavailableError, describe_os_error
 from unibus._util.addresses import is_loopback, try_parse_ip
@@ -32,15 +32,38 @@ _ADVICE = (
 )
 
 
-def find_leftovers(sockets: Sequence[TcpSocket], live_peers: Iterable[Peer]) -> set[TcpSocket]:
-    """Return the sockets that have output, and that no live connection accounts for.
+class SocketOwners:
+    """Matches sockets with live connections. No I/O.
 
-    nats-server does not report a connection's local address. A client could thus cover for its leftover socket with a
-    second connection from the same port to another address of the node. A peer therefore needs a live connection for
-    each of its sockets.
+    nats-server reports only a connection's remote address and port. A client could thus cover for its leftover socket
+    with other connections from the same port to another address of the node. Two rules prevent that:
+
+    1. A peer needs a live connection for each of its sockets.
+    2. A connection that begins later never owns a socket. nats-server lists a connection that was reset during its
+       login for another two seconds, without a socket, so a series of those would pass the first rule.
     """
-    unaccounted = Counter(tcp_socket.peer for tcp_socket in sockets) - Counter(live_peers)
-    return {tcp_socket for tcp_socket in sockets if tcp_socket.has_output and tcp_socket.peer in unaccounted}
+
+    def __init__(self) -> None:
+        self._candidates: dict[TcpSocket, set[int]] = {}  # the ids of the connections that may own each socket
+
+    def find_leftovers(self, sockets: Sequence[TcpSocket], live_peers: Mapping[int, Peer]) -> set[TcpSocket]:
+        """Return the sockets that have output and no owner. `live_peers` has the live connections' peers, by id."""
+        socket_counts = Counter(tcp_socket.peer for tcp_socket in sockets)
+        cids_by_peer: defaultdict[Peer, set[int]] = defaultdict(set)
+        for cid, peer in live_peers.items():
+            cids_by_peer[peer].add(cid)
+
+        earlier = self._candidates
+        self._candidates = {}
+        leftovers = set()
+        for tcp_socket in sockets:
+            cids = cids_by_peer[tcp_socket.peer]
+            candidates = cids & earlier.get(tcp_socket, cids)
+            if candidates or tcp_socket in earlier:  # a new socket's connection may not be listed yet
+                self._candidates[tcp_socket] = candidates
+            if tcp_socket.has_output and (not candidates or socket_counts[tcp_socket.peer] > len(cids)):
+                leftovers.add(tcp_socket)
+        return leftovers
 
 
 class LeftoverCloser:
@@ -52,6 +75,7 @@ class LeftoverCloser:
         self._members = members
         self._pid = pid
         self._port = context.backend.port
+        self._owners = SocketOwners()
 
     async def run(self) -> None:
         """Search after each disconnect, and at intervals, until cancelled. Return at once if the host forbids it."""
@@ -80,8 +104,8 @@ class LeftoverCloser:
         if not any(tcp_socket.has_output and tcp_socket in suspects for tcp_socket in sockets):
             return
         connections = await fetch_all_connections(self._conns)
-        live_peers = [(try_parse_ip(entry.ip), entry.port) for entry in connections if self._is_live(entry)]
-        for leftover in find_leftovers(sockets, live_peers) & suspects:
+        live_peers = {entry.cid: (try_parse_ip(entry.ip), entry.port) for entry in connections if self._is_live(entry)}
+        for leftover in self._owners.find_leftovers(sockets, live_peers) & suspects:
             if shut_down(self._pid, leftover):
                 self._context.log.info("closed the socket of a disconnected client", address=str(leftover.peer[0]))
 

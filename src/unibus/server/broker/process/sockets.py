@@ -49,7 +49,7 @@ def list_sockets(pid: int, port: int) -> list[TcpSocket]:
     sockets = []
     for row in _read_rows(pid):
         _, local, remote, _, queues, _, _, _, _, inode, *_ = row.split()
-        descriptor = descriptors.get(f"socket:[{inode}]")
+        descriptor = descriptors.pop(f"socket:[{inode}]", None)  # the kernel can list a socket twice
         if descriptor is not None and local.endswith(local_suffix):
             output_bytes = int(queues.partition(":")[0], 16)
             sockets.append(TcpSocket(descriptor, int(inode), _parse_endpoint(remote), output_bytes > 0))

@@ -13,6 +13,8 @@ from unibus._redaction import describe_misplaced, find_secret, redact
 from unibus._util.version import full_version
 
 _RANDOM_WORD = r"[A-Za-z0-9+=_-]{22,}"
+_CODE_GROUP_LENGTH = 5
+_MIN_CODE_GROUPS = 7
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -38,7 +40,11 @@ class NameList(click.Argument):
 
 def resembles_secret(names: Sequence[str]) -> bool:
     """Return whether separate arguments could be the parts of a secret."""
-    return find_secret(" ".join(names)) is not None
+    text = " ".join(names)
+    # The pattern for lower case needs all eight groups intact. But one may be mistyped, or be taken for the room.
+    if sum(len(name) == _CODE_GROUP_LENGTH for name in names) >= _MIN_CODE_GROUPS and find_secret(text.upper()):
+        return True
+    return find_secret(text) is not None
 
 
 def require_known(names: Sequence[str], known: Container[str], noun: str) -> None:

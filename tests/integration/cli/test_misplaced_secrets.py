@@ -188,6 +188,14 @@ async def test_known_names_may_together_resemble_a_recovery_code(daemon: Running
     await asyncio.to_thread(run_commands)
 
 
+def test_a_mistyped_code_in_lower_case_is_not_taken_for_names(ada: CliUser, room: str) -> None:
+    groups = SECRETS["recovery code"].lower().split("-")
+    mistyped = [*groups[:3], groups[3][:-1], *groups[4:]]
+    for arguments in (["room", "add", room, *mistyped], ["tail", "--no-follow", *mistyped], ["room", "add", *groups]):
+        error = ada.run_error(*arguments, status=2)
+        assert not any(group in error for group in mistyped)
+
+
 def test_a_repeated_option_is_no_recovery_code() -> None:
     option = click.Option(["--room"], multiple=True)
     command = click.Command("read", params=[option])

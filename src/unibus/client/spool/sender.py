@@ -23,6 +23,8 @@ from unibus.errors import ForbiddenError, NotFoundError, SpoolError, Unavailable
 POLL_INTERVAL = 0.25  # seconds between checks for the messages and the lock of other programs
 STALL_NOTICE_SECONDS = 2.0
 MAX_RECONNECT_DELAY = 10.0  # seconds
+MAX_RETRY_AFTER = 60.0  # seconds; a proxy's mistake must not stop the sending for a day
+MAX_CLOCK_STEP = 60.0  # seconds
 
 Connector = Callable[[str | None], AbstractAsyncContextManager[Client]]
 """Connects to the bus. The argument is the bus id that the spool has recorded, if any."""
@@ -137,7 +139,7 @@ class SpoolSender:
 
     async def _back_off(self, retry_after: float | None) -> None:
         """Wait before the next attempt. The end of the input starts one at once, unless the node has set a delay."""
-        resume_at = time.monotonic() + max(next(self._delays), retry_after or 0)
+        resume_at = time.monotonic() + max(next(self._delays), min(retry_after or 0, MAX_RETRY_AFTER))
         had_ended = self._has_input_ended()
         while time.monotonic() < resume_at and not self._is_out_of_patience():
             if self._has_input_ended() and not had_ended and not retry_after:
@@ -146,6 +148,7 @@ class SpoolSender:
 
     async def _connect_and_send(self) -> None:
         started_at = time.monotonic()
+        clock_offset = time.time() - started_at
         self._has_verified_bus = False
         async with AsyncExitStack() as stack:
             # Only the client's own timeout ends a connection attempt, because that timeout allows for a slow line.
@@ -159,6 +162,9 @@ class SpoolSender:
             # Connecting is no stall, and logging in to NATS will take about as many round trips again.
             self._progress_at += 2 * (time.monotonic() - started_at)
             while await self._wait_for_turn():
+                # Only a new connection checks the clock. Readers would skip a message with a wrong date as expired.
+                if abs(time.time() - time.monotonic() - clock_offset) > MAX_CLOCK_STEP:
+                    return
                 await self._send_batch(client, room)
 
     async def _open_client(self, stack: AsyncExitStack) -> Client:

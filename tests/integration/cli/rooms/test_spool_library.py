@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+import time
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -64,6 +65,27 @@ async def test_outage_is_explained_and_ends_in_the_background(
             await node.set_state(ProxyState.OPEN)
             await eventually(lambda: spool.stall_reason is None)
     assert history(ada, room) == [str(number) for number in range(20)]
+
+
+async def test_nothing_is_sent_while_the_clock_is_wrong(
+    ada: CliUser, room: str, path: Path, online: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only HTTP requests check the clock, and readers skip a message that is dated before the room's age limit."""
+
+    async def is_empty() -> bool:
+        return await spool.count_waiting() == 0
+
+    await asyncio.to_thread(ada.run_ok, "room", "retention", room, "--age", "12h")
+    real_time = time.time
+    async with unibus.spool(room, path, **online) as spool:
+        await spool.send("before")
+        await eventually(is_empty)
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "time", lambda: real_time() - 86_400)
+            await spool.send("during")
+            assert "clock" in await eventually(lambda: spool.stall_reason)
+            assert await spool.count_waiting() == 1
+    assert history(ada, room) == ["before", "during"]
 
 
 async def test_event_loop_runs_while_the_file_is_locked(path: Path, online: dict[str, Any]) -> None:

@@ -1,14 +1,15 @@
 """What an operator does with a large store, and how long each action delays an urgent alert in another room.
 
-Each action gets a new nats-server, with empty caches. Its client is a new process without saved state, on the fast
-disk. No room has an age limit. The actions that decrypt reports read at most the last 65 minutes, whose frames
-are real.
+Each action starts once the node has loaded its indexes, and caches no block. The action's client is a new process
+without saved state, on the fast disk. No room has an age limit. The actions that decrypt reports read at most the last
+65 minutes, whose frames are real.
 """
 
 import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -132,10 +133,11 @@ async def run_actions(directory: Path, megabytes: int, machines: int, names: Seq
     ):
         print("| Action | Duration, s | Read, MB | Longest alert, s | Outcome |")
         print("| --- " * 5 + "|")
-        for number, name in enumerate(names):
-            if number:
+        for previous, name in pairwise(["", *names]):
+            if previous == "restart":  # which has left the unchanged daemon running
                 await node.stop()
                 await node.start()
+                await node.wait_loaded()
             async with asyncio.timeout(ACTION_TIMEOUT):
                 while (await node.fetch_metrics())["broker_connections"] < machines:  # noqa: ASYNC110 - no event
                     await asyncio.sleep(POLL_INTERVAL)

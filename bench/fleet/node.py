@@ -4,6 +4,7 @@ import asyncio
 import signal
 import sys
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -16,22 +17,24 @@ from bench.support.processes import make_directory, run_process, wait_healthy
 from unibus._errors import StartupError
 from unibus._util.tasks import wait_first
 from unibus.deploy.ports import free_ports
+from unibus.model.api.health import Health
 from unibus.server.services.maintenance import DEFAULT_INTERVAL
 
 BLOCK_CACHE_SECONDS = 12.0  # nats-server keeps a block for 10 s after reading it
 READY_POLL_INTERVAL = 0.2
+LOADING_POLL_INTERVAL = 1.0
 MONITORING_ROUTES = ("/metrics", "/readyz", "/healthz")
 
 
 class Node:
-    """A daemon with default limits. `python` chooses the release."""
+    """A daemon with default limits. `python` chooses the release, and `ports` are those of HTTP and NATS."""
 
     process: asyncio.subprocess.Process
 
-    def __init__(self, directory: Path, python: str = sys.executable) -> None:
+    def __init__(self, directory: Path, python: str = sys.executable, ports: Sequence[int] = ()) -> None:
         self.directory = make_directory(directory)
         self.data = directory / "unibus"
-        http, nats = (f"127.0.0.1:{port}" for port in free_ports(2))
+        http, nats = (f"127.0.0.1:{port}" for port in ports or free_ports(2))
         self.url = f"http://{http}"
         self._flags = ("--data-dir", str(self.data), "--http-bind", http, "--nats-bind", nats)
         self._python = python
@@ -49,6 +52,13 @@ class Node:
         await wait_first(wait_healthy(f"{self.url}/readyz", READY_POLL_INTERVAL), self.process.wait())
         if self.process.returncode is not None:
             raise StartupError(f"the daemon did not start: {log.read_text()[-500:]}")
+
+    async def wait_loaded(self) -> None:
+        """Wait until the node has loaded its blocks' indexes. A small store and a release before 0.7 load none."""
+        while (indexes := (await self.fetch_health()).broker.indexes) and indexes.loaded_bytes < indexes.total_bytes:
+            if indexes.problem:
+                raise StartupError(f"the node does not keep its indexes: {indexes.problem}")
+            await asyncio.sleep(LOADING_POLL_INTERVAL)
 
     async def stop(self) -> None:
         await self._stack.aclose()
@@ -76,6 +86,10 @@ class Node:
 
     def disk_usage(self) -> slow_disk.DiskUsage:
         return slow_disk.read_usage(self.directory)
+
+    async def fetch_health(self) -> Health:
+        async with aiohttp.ClientSession() as session, session.get(f"{self.url}/healthz") as response:
+            return Health.model_validate_json(await response.read())
 
     async def fetch_metrics(self) -> dict[str, float]:
         """Return each metric's sum over its labels, without the benchmark's own monitoring requests."""

@@ -2,16 +2,17 @@
 
 The room "fleet" has the machines' reports, "quiet" has one frame a minute, and "people" is empty. Signing every report
 would take minutes, so most reports are filler: a real subject, size and envelope, and then random bytes. The node
-cannot tell the difference, but a reader rejects filler. The first machine's frames and the quiet room's are all real.
+cannot tell the difference, but a reader rejects filler. The first machine's frames and the other rooms' are all real.
 """
 
 import os
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import chain
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.support.builders import first_identity
 
@@ -72,56 +73,82 @@ class _Sender:
         return seal_frame(self._identity.signing, self._key, self._epoch, session, self._counter, content).data
 
 
-async def _write_records(data: Path, age: int) -> tuple[list[_Sender], _Sender]:
-    """Write the users and rooms, and return the senders of the fleet's room and of the quiet room."""
+class _Senders(NamedTuple):
+    machines: list[_Sender]
+    quiet: _Sender
+    dormant: list[_Sender]
+
+
+async def _write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> _Senders:
+    """Write the users and rooms, and return the senders of the rooms that have frames."""
     machines = [(f"machine-{number}", machine) for number, machine in enumerate(MACHINES)]
     bus = build_bus(OWNER, [("person", PERSON), ("reader", READER), *machines], age=age)
     fleet = build_room(bus, bus.signer, "fleet", members=[READER, *MACHINES])
     quiet = build_room(bus, bus.signer, "quiet")
     people = build_room(bus, bus.signer, "people", members=[PERSON])
-    fleet_log = list(fleet.changes())
-    quiet_log = list(quiet.changes())
-    await write_store(data, chain(bus.changes, fleet_log, quiet_log, people.changes()))
-    return [_Sender(machine, fleet, fleet_log[-1]) for machine in MACHINES], _Sender(OWNER, quiet, quiet_log[-1])
+    dormant = [build_room(bus, bus.signer, name) for name in dormant_rooms]
+    logs = {room.id: list(room.changes()) for room in (fleet, quiet, people, *dormant)}
+    await write_store(data, chain(bus.changes, *logs.values()))
+    return _Senders(
+        [_Sender(machine, fleet, logs[fleet.id][-1]) for machine in MACHINES],
+        _Sender(OWNER, quiet, logs[quiet.id][-1]),
+        [_Sender(OWNER, room, logs[room.id][-1]) for room in dormant],
+    )
 
 
-def _generate_frames(machines: list[_Sender], quiet: _Sender, reports: int, real_seconds: int) -> Iterator[StoredFrame]:
+def _generate_frames(senders: _Senders, reports: int, real_seconds: int) -> Iterator[StoredFrame]:
     now = time.time()
+    for sender in senders.dormant:
+        yield sender.build_frame(now - reports / REPORTS_PER_SECOND)
     for number in range(reports):
         age = (reports - number) / REPORTS_PER_SECOND
         if number % (60 * REPORTS_PER_SECOND) == 0:
-            yield quiet.build_frame(now - age)
-        machine = machines[number % len(machines)]
-        is_real = age <= real_seconds or machine is machines[0]
+            yield senders.quiet.build_frame(now - age)
+        machine = senders.machines[number % len(senders.machines)]
+        is_real = age <= real_seconds or machine is senders.machines[0]
         yield machine.build_frame(now - age) if is_real else machine.build_filler(now - age)
 
 
-@asynccontextmanager
-async def run_aged_node(
-    directory: Path, megabytes: int, *, due_in: int | None = None, real_seconds: int = 0, python: str = sys.executable
-) -> AsyncIterator[Node]:
-    """Build the bus, and run a settled daemon on the slow disk.
+async def build_store(
+    node: Node, megabytes: int, *, due_in: int | None = None, real_seconds: int = 0, dormant_rooms: Sequence[str] = ()
+) -> None:
+    """Build the bus in the data directory of a node that has never run, and leave the node stopped.
 
     Args:
-        directory: A new directory.
+        node: The node, whose release creates the stream.
         megabytes: The size of the store.
         due_in: Give "fleet" and "quiet" an age limit, and make their oldest frames exceed it by `OVERDUE_SECONDS`
             after this many seconds.
         real_seconds: Reports up to this age are real frames.
-        python: The interpreter of the release to run.
+        dormant_rooms: The names of further rooms of the owner. Each has one frame, at the start of the store.
     """
     reports = count_reports(megabytes)
     age = reports // REPORTS_PER_SECOND
+    senders = await _write_records(node.data, age, dormant_rooms)
+    if reports:
+        await _create_stream(node, None if due_in is None else age + due_in - OVERDUE_SECONDS)
+        await _fill_stream(node, _generate_frames(senders, reports, real_seconds))
+
+
+@asynccontextmanager
+async def run_aged_node(
+    directory: Path,
+    megabytes: int,
+    *,
+    due_in: int | None = None,
+    real_seconds: int = 0,
+    dormant_rooms: Sequence[str] = (),
+    python: str = sys.executable,
+) -> AsyncIterator[Node]:
+    """Build a store in a new directory, and run a settled daemon on the slow disk. `python` chooses the release."""
     node = Node(directory, python)
-    machines, quiet = await _write_records(node.data, age)
     try:
-        if reports:
-            await _create_stream(node, None if due_in is None else age + due_in - OVERDUE_SECONDS)
-            await _fill_stream(node, _generate_frames(machines, quiet, reports, real_seconds))
+        await build_store(node, megabytes, due_in=due_in, real_seconds=real_seconds, dormant_rooms=dormant_rooms)
         await node.start()
         stored = (await node.fetch_metrics())["broker_stored_bytes"] / MEGABYTE
         if abs(stored - megabytes) > megabytes / 100:
             raise StartupError(f"nats-server found {stored} of {megabytes} MB: check the format of its blocks")
+        await node.wait_loaded()
         yield node
     finally:
         await node.stop()

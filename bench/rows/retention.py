@@ -65,7 +65,7 @@ def _metrics(label: str) -> tuple[Metric, ...]:
 async def _measure(
     directory: Path, plan: Plan, megabytes: int, *, readers: int = 0, python: str = sys.executable
 ) -> Pass:
-    # Opening a reader loads the blocks' subject indexes, which would have expired by a real pass.
+    # Opening a reader loads the blocks' subject indexes. By a real pass, only those that the node keeps would remain.
     cache_seconds = plan.subject_cache_seconds if readers else 0
     async with (
         asyncio.timeout(VARIANT_TIMEOUT),

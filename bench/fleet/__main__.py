@@ -15,6 +15,7 @@ import uvloop
 from bench.fleet.actions import ACTIONS, run_actions
 from bench.fleet.soak import run_soak
 from bench.fleet.store import MACHINES
+from bench.fleet.week import run_week
 from bench.support.processes import raise_open_file_limit
 
 _machines_option = click.option(
@@ -27,7 +28,7 @@ _logs_option = click.option(
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 def main() -> None:
-    """Measure a fleet's node on a simulated slow disk. The data goes to $TMPDIR."""
+    """Measure a fleet's node. The data goes to $TMPDIR. Except in `week`, the disk is a simulated slow one."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     raise_open_file_limit()
@@ -56,6 +57,21 @@ def actions(names: tuple[str, ...], megabytes: int, machines: int, logs: Path | 
     """Measure how long an operator's actions, by default all, delay an urgent alert."""
     with _temporary_directory(logs) as directory:
         uvloop.run(run_actions(directory, megabytes, machines, names or list(ACTIONS)))
+
+
+@main.command()
+@click.option("--megabytes", type=click.IntRange(1000), default=23_000, help="The size of the store.")
+@click.option(
+    "--cgroup",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="Run the server in this cgroup, for example to limit its memory.",
+)
+@_machines_option
+@_logs_option
+def week(megabytes: int, cgroup: Path | None, machines: int, logs: Path | None) -> None:
+    """Run a whole server with a week of reports on the real disk: read old messages, restart, and kill -9."""
+    with _temporary_directory(logs) as directory:
+        uvloop.run(run_week(directory, megabytes, machines, cgroup))
 
 
 @contextmanager

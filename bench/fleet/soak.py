@@ -52,7 +52,7 @@ async def run_soak(directory: Path, megabytes: int, machines: int, seconds: floa
     async with (
         run_aged_node(directory / "node", megabytes, due_in=0) as node,
         connect_person(node.url) as send,
-        _read_durably(node.url, directory / "reader.state") as received,
+        read_durably(node.url, directory / "reader.state") as received,
         run_fleet(node, machines),
     ):
         fleet_started = time.monotonic()
@@ -65,6 +65,11 @@ async def run_soak(directory: Path, megabytes: int, machines: int, seconds: floa
             await asyncio.sleep(started + seconds - time.monotonic())
         due = machines * (time.monotonic() - fleet_started) / REPORT_INTERVAL
         _print_delays(delays, outage)
+    check_reports(node, received, due)
+
+
+def check_reports(node: Node, received: Received, due: float) -> None:
+    """Print how many of the reports that were `due` have arrived, and fail if an acknowledged report has not."""
     reports = read_reports(node)
     acknowledged = sum(report.acknowledged for report in reports)
     print(f"reports: about {due:,.0f} due, {acknowledged:,} acknowledged, {len(reports) - acknowledged:,} failed")
@@ -74,7 +79,7 @@ async def run_soak(directory: Path, megabytes: int, machines: int, seconds: floa
 
 
 @asynccontextmanager
-async def _read_durably(url: str, state: Path) -> AsyncIterator[Received]:
+async def read_durably(url: str, state: Path) -> AsyncIterator[Received]:
     """Read the reports that are stored during the block. The exit waits until the reader has caught up."""
     received = Received()
     async with connect(url, READER, state=state) as client:

@@ -18,7 +18,9 @@ from tests.support.gateway import AppBus, populate, serve_gateway
 from tests.support.pki import LocalCA
 from tests.support.users import add_moved_user
 from unibus import connect
+from unibus._errors import BrokerUnavailableError
 from unibus.apps.gateway import health
+from unibus.server.broker.indexes.loading_gate import LoadingGate
 
 pytestmark = pytest.mark.changes_bus
 
@@ -136,6 +138,25 @@ async def test_health_gives_the_reason(
             await wait_for("revoked")
     for text in ("unhealthy (bus-unreachable)", "healthy again", "its tokens in private", "unhealthy (revoked)"):
         assert text in caplog.text
+
+
+async def test_gateway_is_healthy_while_the_node_refuses_old_history(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def admit(_gate: LoadingGate, _room: str, after: int) -> int:
+        if after < loaded_after:
+            raise BrokerUnavailableError("the node is loading its message history")
+        return after
+
+    loaded_after = 0
+    monkeypatch.setattr(LoadingGate, "admit", admit)
+    async with run_bus(tmp_path / "data") as node:
+        bus = await populate(node.url, node.data_dir, tmp_path)
+        await asyncio.to_thread(bus.add_token, "cron", "--write=ops")
+        async with bus.room() as room:
+            loaded_after = (await room.send("an old alert")).sequence
+        async with serve_gateway(bus, "", timeout=2) as http:
+            assert await (await http.get("/v1/health")).json() == {"healthy": True}
 
 
 @pytest.mark.parametrize("tls", [False, True])

@@ -142,7 +142,7 @@ class HealthMonitor:
             elif problem := await self._find_key_problem(room):
                 lost[room_id] = problem
         if room is not None:
-            await self._bus.call(room.history(1, on_rejected=lambda _: None))  # everything above avoids NATS
+            await self._bus.call(_open_reader(room))  # everything above avoids NATS
         return lost
 
     async def _find_key_problem(self, room: Room) -> str | None:
@@ -174,6 +174,12 @@ class HealthMonitor:
         lines += [f"# HELP {name} Requests that got an error.", f"# TYPE {name} counter"]
         lines += [f'{name}{{token="{kind}"}} {count}' for kind, count in self._refused.items()]
         return web.Response(text="\n".join(lines) + "\n")
+
+
+async def _open_reader(room: Room) -> None:
+    """Check that the node serves readers. Read no stored message, which a node that is still loading would refuse."""
+    async for _ in room.messages("now", follow=False, on_rejected=lambda _: None):
+        pass
 
 
 def _describe_lost_access(name: str, *, is_archived: bool) -> str:

@@ -24,7 +24,7 @@ from tests.support.push_service import Subscriber, run_push_service
 
 from bench.fleet.dormant import ACTIONS, DormantRooms, count_frames
 from bench.fleet.machines import run_fleet
-from bench.fleet.probe import connect_alerts, connect_person, longest, probe
+from bench.fleet.probe import SEND_TIMEOUT, connect_alerts, connect_person, longest, probe
 from bench.fleet.soak import check_reports, read_durably
 from bench.fleet.store import OWNER, REPORT_INTERVAL, REPORTS_PER_SECOND, build_store, count_reports
 from bench.fleet.whole_server import WholeServer
@@ -93,6 +93,7 @@ async def run_week(directory: Path, megabytes: int, machines: int, cgroup: Path 
             _drop_page_cache(server.data)
             await server.serve()
             await server.wait_loaded()
+            await asyncio.to_thread(server.server.wait_healthy, "node", "gateway", "interface")
             phone = Phone(server.server.origin, token, await pair_with_server(server.server, push_service))
             await _run_steps(server, phone, count_reports(megabytes) // REPORTS_PER_SECOND, machines)
         finally:
@@ -130,6 +131,9 @@ async def _measure_actions(server: WholeServer, rooms: DormantRooms) -> None:
                 f"longest send {cost.longest_send:.2f} s"
             )
     stopwatch.report(_describe_memory(server))
+    # While a room's newest message is a deleted one, the room's readers stall a node that is loading.
+    async with connect(server.url, OWNER) as owner:
+        await (await owner.room("latest")).send("after the deletion")
 
 
 async def _measure_start(
@@ -165,7 +169,7 @@ async def _read_old_history(url: str, age: int, stopwatch: Stopwatch) -> None:
 
 
 async def _expire_messages(url: str, max_age: int) -> None:
-    async with connect(url, OWNER) as owner:
+    async with connect(url, OWNER, timeout=SEND_TIMEOUT) as owner:
         room = await owner.room("quiet")
         frames = await count_frames(owner, room)
         await room.set_retention(max_age=max_age, max_bytes=None)

@@ -160,7 +160,7 @@ async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_pat
         file = tmp_path / (await process.stdout.readline()).decode().strip().removeprefix("file://")
         assert link in file.read_text()
         assert file.stat().st_mode & 0o077 == 0
-        assert link.endswith("&route=/attention")
+        assert "&route=/attention&latest=" in link
         async with session_for(link.partition("&")[0]) as http:
             assert len((await wait_phase(http, "ready"))["rooms"]) == 5
 

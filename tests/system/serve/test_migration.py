@@ -91,8 +91,16 @@ class Household:
         self._titles.append(title)
         for cookie, phone in self._phones.items():
             await wait_for_push(phone, title)
-            history = await asyncio.to_thread(read, self.server, cookie, f"rooms/{self._room}/older")
-            assert [title for title in self._titles if title not in str(history)] == []
+            await asyncio.to_thread(self._wait_for_history, cookie)
+
+    def _wait_for_history(self, cookie: str) -> None:
+        """A new alert notifies even before a slow history has loaded."""
+
+        def list_missing() -> list[str]:
+            history = str(read(self.server, cookie, f"rooms/{self._room}/older"))
+            return [title for title in self._titles if title not in history]
+
+        wait_until(lambda: not list_missing(), list_missing)
 
 
 async def wait_for_push(phone: Subscriber, title: str) -> None:

@@ -26,6 +26,8 @@ nats-server greets a new client just before it lists the client. A disconnected 
 """
 POLL_INTERVAL = 5.0
 """Seconds between searches while nobody disconnects, because one search can miss a socket."""
+MAX_EMPTY_SEARCHES = 3
+"""After this many searches in a row have found no socket with output, the next search waits for a disconnect."""
 _ADVICE = (
     "under systemd, run `unibus service upgrade`; elsewhere, allow the system call pidfd_getfd, "
     "or block the NATS port so that clients use the HTTP port"
@@ -86,20 +88,22 @@ class LeftoverCloser:
             report = log.info if is_loopback(self._context.options.host) else log.warning
             report("a revoked client can keep its socket", reason=describe_os_error(error), advice=_ADVICE)
             return
+        empty_searches = 0
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(POLL_INTERVAL):
+                async with asyncio.timeout(POLL_INTERVAL if empty_searches < MAX_EMPTY_SEARCHES else None):
                     await self._members.may_have_leftovers.wait()
+                empty_searches = 0
             self._members.may_have_leftovers.clear()
             # The supervisor handles a nats-server that has exited or is unresponsive.
             with contextlib.suppress(OSError, BrokerUnavailableError):
-                await self._close_leftovers()
+                suspects = await self._list_with_output()
+                empty_searches = 0 if suspects else empty_searches + 1
+                await asyncio.sleep(CONFIRMATION_DELAY)
+                if suspects:
+                    await self._close_leftovers(suspects)
 
-    async def _close_leftovers(self) -> None:
-        suspects = await self._list_with_output()
-        await asyncio.sleep(CONFIRMATION_DELAY)
-        if not suspects:
-            return
+    async def _close_leftovers(self, suspects: set[TcpSocket]) -> None:
         sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
         if not any(tcp_socket.has_output and tcp_socket in suspects for tcp_socket in sockets):
             return

@@ -104,9 +104,9 @@ class LeftoverCloser:
                     await self._close_leftovers(suspects)
 
     async def _close_leftovers(self, suspects: set[TcpSocket]) -> None:
-        sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
-        if not any(tcp_socket.has_output and tcp_socket in suspects for tcp_socket in sockets):
+        if suspects.isdisjoint(await self._list_with_output()):
             return
+        sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
         connections = await fetch_all_connections(self._conns)
         live_peers = {entry.cid: (try_parse_ip(entry.ip), entry.port) for entry in connections if self._is_live(entry)}
         for leftover in self._owners.find_leftovers(sockets, live_peers) & suspects:
@@ -114,8 +114,7 @@ class LeftoverCloser:
                 self._context.log.info("closed the socket of a disconnected client", address=str(leftover.peer[0]))
 
     async def _list_with_output(self) -> set[TcpSocket]:
-        sockets = await asyncio.to_thread(list_sockets, self._pid, self._port)
-        return {tcp_socket for tcp_socket in sockets if tcp_socket.has_output}
+        return set(await asyncio.to_thread(list_sockets, self._pid, self._port, only_with_output=True))
 
     def _is_live(self, entry: ConnzEntry) -> bool:
         """nats-server still lists a member whose backlog has overflowed, although it has reported the disconnect."""

@@ -38,22 +38,27 @@ class TcpSocket:
     has_output: bool = field(compare=False)
 
 
-def list_sockets(pid: int, port: int) -> list[TcpSocket]:
+def list_sockets(pid: int, port: int, *, only_with_output: bool = False) -> list[TcpSocket]:
     """Return the sockets of process `pid` with the local `port`. A socket may be missed while others open or close.
 
     Raises:
         OSError: The process has exited, or this process may not inspect it.
     """
-    descriptors = _map_descriptors(pid)
     local_suffix = f":{port:04X}"
-    sockets = []
+    rows = {}  # by inode, because the kernel can list a socket twice
     for row in _read_rows(pid):
         _, local, remote, _, queues, _, _, _, _, inode, *_ = row.split()
-        descriptor = descriptors.pop(f"socket:[{inode}]", None)  # the kernel can list a socket twice
-        if descriptor is not None and local.endswith(local_suffix):
-            output_bytes = int(queues.partition(":")[0], 16)
-            sockets.append(TcpSocket(descriptor, int(inode), _parse_endpoint(remote), output_bytes > 0))
-    return sockets
+        has_output = int(queues.partition(":")[0], 16) > 0
+        if local.endswith(local_suffix) and (has_output or not only_with_output):
+            rows[inode] = (remote, has_output)
+    if not rows:
+        return []  # finding the descriptors takes a system call for each client
+    descriptors = _map_descriptors(pid)
+    return [
+        TcpSocket(descriptor, int(inode), _parse_endpoint(remote), has_output)
+        for inode, (remote, has_output) in rows.items()
+        if (descriptor := descriptors.get(f"socket:[{inode}]")) is not None
+    ]
 
 
 def check_access(pid: int, port: int) -> None:

@@ -26,18 +26,19 @@ from bench.fleet.dormant import ACTIONS, DormantRooms, count_frames
 from bench.fleet.machines import run_fleet
 from bench.fleet.probe import SEND_TIMEOUT, connect_alerts, connect_person, longest, probe
 from bench.fleet.soak import check_reports, read_durably
-from bench.fleet.store import OWNER, REPORT_INTERVAL, REPORTS_PER_SECOND, build_store, count_reports
+from bench.fleet.store import OVERDUE_SECONDS, OWNER, REPORT_INTERVAL, REPORTS_PER_SECOND, build_store, count_reports
 from bench.fleet.whole_server import WholeServer
 from bench.harness import MEGABYTE
 from bench.support.processes import daemon_pid, nats_server_pid, peak_memory_bytes
-from unibus import UnibusError, connect
+from unibus import Client, Room, UnibusError, connect
 from unibus._util.tasks import cancel_tasks
+from unibus.errors import UnavailableError
 
 ALERT_ROOM = "alerts"  # dormant, so the pager cannot read its history during the loading
 REAL_SECONDS = 400  # the pager searches the fleet's last 20,000 reports
 IDLE_SECONDS = 180.0
 POLL_INTERVAL = 1.0
-RETENTION_STEP = 3600  # seconds by which each start shortens the quiet room's age limit
+RETENTION_STEP = 7200  # seconds by which each start shortens the quiet room's age limit
 _OWN_TRAFFIC = re.compile(r"alert \d+|.*(messages|alerts|person|reader|machine-\d+) in (fleet|people)")  # push titles
 
 
@@ -131,9 +132,6 @@ async def _measure_actions(server: WholeServer, rooms: DormantRooms) -> None:
                 f"longest send {cost.longest_send:.2f} s"
             )
     stopwatch.report(_describe_memory(server))
-    # While a room's newest message is a deleted one, the room's readers stall a node that is loading.
-    async with connect(server.url, OWNER) as owner:
-        await (await owner.room("latest")).send("after the deletion")
 
 
 async def _measure_start(
@@ -171,10 +169,17 @@ async def _read_old_history(url: str, age: int, stopwatch: Stopwatch) -> None:
 async def _expire_messages(url: str, max_age: int) -> None:
     async with connect(url, OWNER, timeout=SEND_TIMEOUT) as owner:
         room = await owner.room("quiet")
-        frames = await count_frames(owner, room)
         await room.set_retention(max_age=max_age, max_bytes=None)
-        while await count_frames(owner, room) == frames:  # noqa: ASYNC110 - no event
+        while await _has_expired_frames(owner, room, max_age):  # noqa: ASYNC110 - no event
             await asyncio.sleep(5 * POLL_INTERVAL)
+
+
+async def _has_expired_frames(owner: Client, room: Room, max_age: int) -> bool:
+    """The quiet room has one frame a minute."""
+    try:
+        return await count_frames(owner, room) > (max_age + OVERDUE_SECONDS) // 60
+    except UnavailableError:  # the listing includes a room with a deleted message, so it waits for the loading
+        return True
 
 
 @asynccontextmanager

@@ -59,6 +59,7 @@ class TablePolicy:
     def __init__(self) -> None:
         self.rooms: dict[str, set[str]] = {}
         self.readers: dict[str, set[str]] = {}
+        self.erased_senders: dict[str, set[str]] = {}
         self.loading: dict[str, asyncio.Event] = {}
         self.calls: asyncio.Queue[str] = asyncio.Queue()
         self.gate = asyncio.Event()
@@ -103,6 +104,9 @@ class TablePolicy:
             raise NotFoundError
         await self._wait(user)
         return 0
+
+    async def list_erased_senders(self, room: str) -> set[str]:
+        return self.erased_senders.get(room, set())
 
     async def _wait(self, user: str) -> None:
         self.calls.put_nowait(user)

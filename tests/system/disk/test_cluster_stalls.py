@@ -216,7 +216,9 @@ async def test_nothing_waits_for_a_read_while_a_node_is_frozen(nodes: list[Large
 async def test_idle_reader_skips_ahead_beside_a_stalled_follower(nodes: list[LargeStore]) -> None:
     leader, follower, _ = nodes
     session = leader.session
-    readers = idle_readers.IdleReaders(session.conns, session.context.options, session.scrubber.check_readable)
+    readers = idle_readers.IdleReaders(
+        session.conns, session.context.options, session.scrubber.check_readable, session.loading_gate
+    )
     async with slow_reads(follower.data_dir, 1000):
         await leader.lock_store()
         await asyncio.sleep(1)

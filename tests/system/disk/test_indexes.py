@@ -4,7 +4,7 @@ import asyncio
 import shutil
 import threading
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from pathlib import Path
 
 import pytest
@@ -19,6 +19,7 @@ from tests.system.disk.large_store import (
     run_broker,
     start_counting_blocks,
 )
+from unibus._errors import BrokerUnavailableError
 from unibus.model import subjects
 from unibus.model.api.health import IndexStatus
 from unibus.server.broker.indexes import block_files, block_table, keeper, loading_gate
@@ -106,6 +107,16 @@ async def is_refused(connection: MemberConnection, room: str, **request: object)
     return "after" not in response
 
 
+async def is_lookup_refused(lookup: Awaitable[object]) -> bool:
+    try:
+        await lookup
+    except BrokerUnavailableError as error:
+        if "the node is loading its message history" not in error.message:
+            raise
+        return True
+    return False
+
+
 async def count_frames(store: LargeStore) -> int:
     listing = await store.session.conns.js.list_subjects(subjects.STREAM, subjects.room_messages(ROOM))
     return sum(listing.counts.values())
@@ -169,6 +180,42 @@ async def test_only_readers_of_unloaded_history_wait(loading: LargeStore, resume
         resume.set()
         await wait_loaded(loading)
         assert len(await (await connection.read(after=0)).bodies(4)) == 4
+
+
+@pytest.mark.parametrize("erased", [1, LAST_FRAME], ids=["first frame", "last frame"])
+async def test_room_with_an_erased_frame_waits_instead_of_searching(
+    data_dir: Path, request: pytest.FixtureRequest, erased: int
+) -> None:
+    """nats-server would search from the erased frame to the room's frame in the middle of the store."""
+    async with run_broker(data_dir) as store:
+        js = store.session.conns.js
+        (subject,) = (await js.list_subjects(subjects.STREAM, subjects.room_messages(ROOM))).counts
+        sender = subject.rpartition(".")[2]
+        await js.delete_message(subjects.STREAM, erased, erase=True)
+
+    resume = request.getfixturevalue("resume")
+    async with run_broker(data_dir) as store, store.connect(store.member(ROOM)) as connection:
+        store.policy.erased_senders[ROOM] = {sender}
+        await eventually(lambda: get_status(store).loaded_bytes > 20_000_000)
+        count_blocks = start_counting_blocks(data_dir)
+        must_wait = erased == LAST_FRAME
+        assert await is_refused(connection, ROOM, after=0)
+        assert await is_refused(connection, ROOM, after=MIDDLE_FRAME)
+        assert await is_refused(connection, ROOM, last=True) == must_wait
+        assert await is_lookup_refused(store.broker.read_latest(sender, ROOM, [sender])) == must_wait
+        assert await is_lookup_refused(store.broker.messages.measure_room(ROOM)) == must_wait
+        assert not await is_lookup_refused(store.broker.read_latest(sender, ROOM, [connection.member.user]))
+
+        follower = await connection.read(after=LAST_FRAME)
+        await connection.publish(data=b"new")
+        assert await follower.bodies(1) == [b"new"]
+        assert not await is_refused(connection, ROOM, last=True)
+        assert count_blocks() <= MAX_BLOCKS_READ
+
+        resume.set()
+        await wait_loaded(store)
+        frames, _ = await store.broker.read_latest(sender, ROOM, [sender])
+        assert [frame.number for frame in frames] == [MIDDLE_FRAME if must_wait else LAST_FRAME]
 
 
 async def test_store_up_to_the_limit_refuses_no_reader(loading: LargeStore, monkeypatch: pytest.MonkeyPatch) -> None:

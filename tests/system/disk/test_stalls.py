@@ -379,6 +379,28 @@ async def test_reader_waits_for_the_loading_or_says_why_it_gives_up(
         assert await follower.wait_for(3) == ["first", "middle", "new"]
 
 
+async def test_deleted_last_message_causes_no_scan_during_the_loading(
+    bus: RunningBus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with bus.connect_as("ada") as ada:
+        room = await ada.room("quiet")
+        await room.delete_message((await room.frame_messages(await room.send("regretted")))[0])
+        assert (await room.latest())["ada"].text == "middle"
+    monkeypatch.setattr(keeper, "list_blocks", block_files.list_blocks)
+    monkeypatch.setattr(loading_gate, "MAX_UNGATED_BYTES", 0)
+    monkeypatch.setattr(keeper.IndexKeeper, "run", lambda _: asyncio.sleep(0))
+    await restart(bus)
+    count_blocks = start_counting_blocks(bus.data_dir)
+
+    async with connect(bus.url, identity("ada"), timeout=1) as ada:
+        room = await ada.room("quiet")
+        for read in (room.history, room.latest, ada.admin.room_usage):
+            with pytest.raises(UnavailableError, match="the node is loading its message history"):
+                await read()
+        assert (await (await ada.room("busy")).latest()).keys() == {"ada"}
+    assert count_blocks() <= 2
+
+
 async def test_unreadable_block_is_not_taken_for_an_empty_room(bus: RunningBus) -> None:
     conns = bus.node.broker.supervisor.running().conns
     async with bus.connect_as("ada") as ada:

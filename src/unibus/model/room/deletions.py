@@ -5,7 +5,7 @@ record with somebody else's frame id or session hides nothing and explains no ga
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from dataclasses import dataclass, field
 
 from unibus.crypto.encoding import unb64u
@@ -27,6 +27,11 @@ class Deletions:
     _places: dict[str, set[bytes]] = field(default_factory=dict)  # by sender: the session and counter of whole frames
     _offsets: dict[tuple[str, str], set[int]] = field(default_factory=dict)  # by sender and frame id
     _numbers: dict[str, dict[DeviceId, list[int]]] = field(default_factory=dict)  # by sender and signer, sorted
+
+    @property
+    def erased_senders(self) -> Set[str]:
+        """The senders who have had a whole frame deleted."""
+        return self._frames.keys()
 
     def add(self, body: RoomDelete, signer: DeviceId) -> None:
         """Apply a valid record."""

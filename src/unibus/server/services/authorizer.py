@@ -4,7 +4,7 @@ Log writes are authorized by the record rules in `model` instead, because client
 room and a room that the caller is not in give the same error, so room IDs cannot be probed.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Sequence, Set
 from contextlib import suppress
 
 from unibus._errors import InviteRevokedError, NodeOutdatedError, StorageUnavailableError
@@ -195,6 +195,13 @@ class Authorizer:
         state = await self.require_member(user, room)
         self._check_revoked_devices_disconnected(user)
         return state.head.sequence
+
+    async def list_erased_senders(self, room: str) -> Set[str]:
+        try:
+            state = await self._cache.readable_part(room)
+        except NotFoundError:
+            return set()
+        return state.deletions.erased_senders
 
     def _check_revoked_devices_disconnected(self, user: str) -> None:
         """Refuse the user until this node has disconnected the user's revoked devices.

@@ -104,6 +104,9 @@ class AccessPolicy(Protocol):
             NotFoundError: The room does not exist or the user is not a member.
         """
 
+    async def list_erased_senders(self, room: str) -> Set[str]:
+        """Return the users who have had a whole frame deleted in `room`. An unknown room has none."""
+
 
 class BrokerEffects(Protocol):
     """Broker operations that follow an append. None of them fails because a client has disconnected."""

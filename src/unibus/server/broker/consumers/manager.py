@@ -67,7 +67,8 @@ class ConsumerManager:
 
     `skip_ahead` gets a room, a sequence and the stream's state. It returns a sequence to start after that is cheaper
     for nats-server, and from which the reader gets the same frames. `admit` is called before each read of a room's
-    frames, and raises if that read must wait. `list_peers` returns the names of the other nodes that are up.
+    frames, and `admit_last` before a lookup of its last frame. Both raise if the reader must wait. `list_peers` returns
+    the names of the other nodes that are up.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class ConsumerManager:
         check_replica: Callable[[str | None], Awaitable[None]],
         skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
         admit: Callable[[str, int], Awaitable[int]],
+        admit_last: Callable[[str], Awaitable[None]],
         list_peers: Callable[[], Iterable[str]],
     ) -> None:
         self._conns = conns
@@ -93,6 +95,7 @@ class ConsumerManager:
         self._identity = identity
         self._skip_ahead = skip_ahead
         self._admit = admit
+        self._admit_last = admit_last
         self._deleter = ConsumerDeleter(conns, log, identity, list_peers)
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -338,6 +341,7 @@ class ConsumerManager:
         """Return the frame number to start after, and the number of the room's last frame."""
         conns = self._conns
         room = request.delivery.room
+        await self._admit_last(room)
         last = await seek.find_last(conns, room)
         if request.time is not None:
             after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))

@@ -6,6 +6,7 @@ seconds, because nats-server also expires an index by the wall clock.
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from itertools import takewhile
 
 from unibus.server.broker.indexes.block_files import BlockId
 
@@ -61,6 +62,11 @@ class BlockTable:
                 block.used_at = None
             self.blocks.append(block)
         self._listed_at = now
+
+    def find_loaded_start(self) -> int | None:
+        """Return the lowest known sequence from which every block's index is loaded, or None if there is none."""
+        loaded = takewhile(lambda block: block.used_at is not None, self.blocks)
+        return min((block.first_sequence for block in loaded if block.first_sequence), default=None)
 
     def count_unloaded_bytes(self, after: int = 0) -> int:
         """Return the most that nats-server must read for its indexes, to open a reader after the sequence `after`.

@@ -107,6 +107,10 @@ class IndexKeeper:
         """Return whether a reader can start after `sequence` without loading much."""
         return self._table.count_unloaded_bytes(sequence) <= MAX_UNLOADED_BYTES
 
+    def find_loaded_start(self) -> int | None:
+        """Return a sequence from which nothing is unloaded, or None if the loading has only just begun."""
+        return self._table.find_loaded_start()
+
     def hurry(self) -> None:
         """Load without pauses for the next few seconds, because a reader is waiting."""
         self._hurry_until = time.monotonic() + _HURRY_SECONDS

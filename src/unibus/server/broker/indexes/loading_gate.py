@@ -1,6 +1,9 @@
 """Makes the work that would read unloaded history wait while the indexes are being loaded.
 
 nats-server would otherwise load all those blocks at once, and nobody could send meanwhile.
+
+nats-server remembers each subject's first and last block, so it normally finds a room's first or last frame by reading
+one block. But it does not correct either after an erasure, and then searches from the erased frame to the next one.
 """
 
 import time
@@ -9,6 +12,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.stream.frame_sizes import find_first_after
 from unibus.server.broker.system_connections import SystemConnections
+from unibus.server.services.interfaces import AccessPolicy
 
 MAX_UNGATED_BYTES = 2 << 30
 """In a store up to this size, one stall is shorter than the wait, so no reader is refused."""
@@ -22,8 +26,11 @@ class LoadingGate:
     Only a standalone node `refuses_readers`. In a cluster, any replica may serve a reader.
     """
 
-    def __init__(self, conns: SystemConnections, keeper: IndexKeeper | None, *, refuses_readers: bool) -> None:
+    def __init__(
+        self, conns: SystemConnections, policy: AccessPolicy, keeper: IndexKeeper | None, *, refuses_readers: bool
+    ) -> None:
         self._conns = conns
+        self._policy = policy
         self._keeper = keeper
         self._refuses_readers = refuses_readers
         self._first_frames: dict[str, int] = {}  # by room, during the loading
@@ -42,19 +49,45 @@ class LoadingGate:
         Raises:
             BrokerUnavailableError: The reader must try again later. Readers of every release do that by themselves.
         """
-        keeper = self._keeper
-        if keeper is None or not (self._refuses_readers and keeper.is_loading):
+        keeper = self._get_loading_keeper()
+        if keeper is None:
             self._first_frames.clear()
             return after
-        if keeper.total_bytes <= MAX_UNGATED_BYTES or keeper.is_loaded_after(after):
+        if keeper.is_loaded_after(after):
             return after
-        # From the start of the stream, nats-server goes straight to the room's first frame.
-        first = await self._find_first_frame(room)
-        if first is None or (first > after and keeper.is_loaded_after(first)):
-            return 0
-        keeper.hurry()
-        percent = 100 - 100 * keeper.unloaded_bytes // keeper.total_bytes
-        raise BrokerUnavailableError(f"the node is loading its message history ({percent}% done): try again later")
+        if not await self._policy.list_erased_senders(room):
+            # From the start of the stream, nats-server goes straight to the room's first frame.
+            first = await self._find_first_frame(room)
+            if first is None or (first > after and keeper.is_loaded_after(first)):
+                return 0
+        raise _refuse(keeper)
+
+    async def admit_last(self, room: str, sender: str = "*") -> None:
+        """Check that the last frame of `sender` in `room` can be looked up without loading much.
+
+        Raises:
+            BrokerUnavailableError: The reader must try again later.
+        """
+        if (keeper := self._get_loading_keeper()) and not await self.can_find_last(room, sender):
+            raise _refuse(keeper)
+
+    async def can_find_last(self, room: str, sender: str = "*") -> bool:
+        """Return False if looking up the last frame of `sender` in `room` might search through unloaded blocks."""
+        keeper = self._get_loading_keeper()
+        if keeper is None:
+            return True
+        erased = await self._policy.list_erased_senders(room)
+        if not (erased if sender == "*" else sender in erased):
+            return True
+        start = keeper.find_loaded_start()
+        return start is not None and await find_first_after(self._conns, room, start - 1, sender) is not None
+
+    def _get_loading_keeper(self) -> IndexKeeper | None:
+        """Return the keeper if readers have to wait for it."""
+        keeper = self._keeper
+        if keeper and self._refuses_readers and keeper.is_loading and keeper.total_bytes > MAX_UNGATED_BYTES:
+            return keeper
+        return None
 
     async def _find_first_frame(self, room: str) -> int | None:
         """Each lookup reads a block, so remember the answer. Retention can only move a room's first frame later."""
@@ -64,3 +97,10 @@ class LoadingGate:
                 return None
             self._first_frames[room] = first.sequence
         return self._first_frames[room]
+
+
+def _refuse(keeper: IndexKeeper) -> BrokerUnavailableError:
+    """Speed up the loading, and return the error for the reader who waits for it."""
+    keeper.hurry()
+    percent = 100 - 100 * keeper.unloaded_bytes // keeper.total_bytes
+    return BrokerUnavailableError(f"the node is loading its message history ({percent}% done): try again later")

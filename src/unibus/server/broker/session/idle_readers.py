@@ -13,6 +13,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
 from unibus.server.broker.consumers.seek import has_frames_after
+from unibus.server.broker.indexes.loading_gate import LoadingGate
 from unibus.server.broker.scrub.inspection import describe
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
@@ -31,10 +32,13 @@ class IdleReaders:
     conns: SystemConnections
     options: BrokerOptions
     check_leader: Callable[[], Awaitable[None]]
+    loading_gate: LoadingGate
 
     async def skip_ahead(self, room: str, after: int, state: StreamState) -> int:
         """Return `after`, or a later sequence if `room` certainly has no frame up to that sequence."""
         if not state.first <= after < state.last:
+            return after
+        if not await self.loading_gate.can_find_last(room):
             return after
         if self.options.is_standalone:
             return after if await has_frames_after(self.conns, room, after) else state.last

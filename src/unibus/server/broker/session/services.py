@@ -179,7 +179,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     )
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
     index_keeper = await _start_index_keeper(context, scope, conns)
-    loading_gate = LoadingGate(conns, index_keeper, refuses_readers=options.is_standalone)
+    loading_gate = LoadingGate(conns, context.policy, index_keeper, refuses_readers=options.is_standalone)
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
         conns,
@@ -189,8 +189,9 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         identity,
         context.hooks.on_delivery_rejected,
         scrubber.check_readable,
-        IdleReaders(conns, options, scrubber.check_readable).skip_ahead,
+        IdleReaders(conns, options, scrubber.check_readable, loading_gate).skip_ahead,
         loading_gate.admit,
+        loading_gate.admit_last,
         monitor.peers,
     )
     scope.on_close(consumers.close)
@@ -209,7 +210,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     if options.operators:
         await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.hooks.on_scale, log).start()
 
-    meter = RoomMeter(conns)
+    meter = RoomMeter(conns, loading_gate.admit_last)
     connection = await ingest_connections.connect()
     ingest = IngestService(
         context, ingest_connections, connection, conns.core, members, consumers, quota, meter, lambda: monitor.status
@@ -235,7 +236,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         members=members,
         connection_lister=connection_lister,
         consumers=consumers,
-        latest=LatestFrames(conns, consumers.hidden_until, scrubber.check_readable),
+        latest=LatestFrames(conns, consumers.hidden_until, scrubber.check_readable, loading_gate.admit_last),
         ingest=ingest,
         ingest_connections=ingest_connections,
         retention=retention,

@@ -92,9 +92,9 @@ async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames:
     return low, total
 
 
-async def find_first_after(conns: SystemConnections, room: str, after: int) -> StoredFrame | None:
-    """Return the first frame of `room` after the sequence `after`. Its size does not include headers."""
-    return await _find_frame(conns, {"seq": after + 1, "next_by_subj": room_messages(room)})
+async def find_first_after(conns: SystemConnections, room: str, after: int, sender: str = "*") -> StoredFrame | None:
+    """Return the first frame of `sender` in `room` after the sequence `after`. Its size does not include headers."""
+    return await _find_frame(conns, {"seq": after + 1, "next_by_subj": room_messages(room, sender)})
 
 
 async def find_newest(conns: SystemConnections, room: str) -> StoredFrame | None:

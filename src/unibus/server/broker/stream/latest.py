@@ -36,14 +36,20 @@ class LatestFrames:
         conns: The daemon's connections to nats-server.
         hidden_until: Returns a room's last sequence that no reader may get.
         check_leader: Raises if the stream leader's replica may be damaged.
+        admit: Gets a room and a sender, and raises if their lookup must wait.
     """
 
     def __init__(
-        self, conns: SystemConnections, hidden_until: Callable[[str], int], check_leader: Callable[[], Awaitable[None]]
+        self,
+        conns: SystemConnections,
+        hidden_until: Callable[[str], int],
+        check_leader: Callable[[], Awaitable[None]],
+        admit: Callable[[str, str], Awaitable[None]],
     ) -> None:
         self._conns = conns
         self._hidden_until = hidden_until
         self._check_leader = check_leader
+        self._admit = admit
         self._user_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._store_lock = asyncio.Lock()
         self._resume_at = 0.0
@@ -81,6 +87,7 @@ class LatestFrames:
         return frames
 
     async def _look_up(self, room: str, sender: str, numbering: Numbering) -> LatestFrame | None:
+        await self._admit(room, sender)
         # `get_message` would parse the headers, which a sender may have malformed.
         query = {"last_by_subj": room_messages(room, sender)}
         response = await self._conns.js.request_or_none(f"STREAM.MSG.GET.{STREAM}", query)

@@ -7,6 +7,7 @@ creates no consumer, and reads only a room's last frame.
 import asyncio
 import time
 from collections import Counter
+from collections.abc import Awaitable, Callable
 
 from cachetools import TTLCache
 
@@ -21,10 +22,11 @@ _CACHE_SECONDS = 600  # the counts can miss a change: another node stores a fram
 
 
 class RoomMeter:
-    """Measures rooms for one session."""
+    """Measures rooms for one session. `admit` gets a room, and raises if looking up its last frame must wait."""
 
-    def __init__(self, conns: SystemConnections) -> None:
+    def __init__(self, conns: SystemConnections, admit: Callable[[str], Awaitable[None]]) -> None:
         self._conns = conns
+        self._admit = admit
         self._received_frames: Counter[str] = Counter()
         self._received_bytes: Counter[str] = Counter()
         self._newest: TTLCache[tuple[str, int, int], StoredFrame] = TTLCache(_MAX_CACHED_FRAMES, _CACHE_SECONDS)
@@ -51,6 +53,7 @@ class RoomMeter:
         async with self._read_lock:
             if (cached := self._newest.get(key)) is not None:
                 return cached
+            await self._admit(room)
             started_at = time.monotonic()
             newest = await find_newest(self._conns, room)
             if newest is not None:

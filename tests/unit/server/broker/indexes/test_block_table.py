@@ -54,6 +54,16 @@ def test_empty_block_is_read_again_once_it_has_grown() -> None:
     assert [block.first_sequence for block in table.blocks] == [None]
 
 
+def test_loaded_part_ends_at_the_newest_unloaded_block() -> None:
+    table = BlockTable()
+    table.update(list_blocks(10), now=0)
+    assert table.find_loaded_start() is None
+    load(table, 5, now=0)
+    table.blocks[3].used_at = None
+    table.update(list_blocks(11), now=30)
+    assert table.find_loaded_start() == 800
+
+
 def test_reader_in_the_older_half_needs_every_block() -> None:
     table = BlockTable()
     table.update(list_blocks(10), now=0)

@@ -113,6 +113,8 @@ chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs
 	@tests/system/chaos/run
 
 test-long: SUITES := test-slow test-stress test-versions test-desktop test-container test-compat test-deploy chaos
+# A release has just upgraded the lock, so the other suites already run with the newest dependencies.
+test-long: export RESOLUTIONS := lowest-direct
 test-long: ## all long suites, or those in SUITES, one at a time; keeps logs and prints a table; needs root; hours
 	@tests/run-suites $(SUITES)
 

@@ -1,5 +1,6 @@
 """Save results as JSON, and render them as Markdown tables and a chart."""
 
+import math
 import operator
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,6 +13,8 @@ from bench.harness import Metric, Result
 
 START, END = "<!-- results:start -->", "<!-- results:end -->"
 CHART = "plots/benchmarks.svg"
+RATIO_TOLERANCE = 0.03
+"""The tables also show the ratio of the two medians if it differs from the median ratio by more than this fraction."""
 _COMPARISONS: dict[str, Callable[[float, float], bool]] = {
     "<": operator.lt,
     "<=": operator.le,
@@ -87,9 +90,17 @@ def _lines(report: RowReport) -> list[_Line]:
         for result in references:
             if result.ratio and (result.target or not has_targets):
                 reference = f"{result.variant}: {_format_number(result.value.median)}"
-                cells = f"{prefix} | {reference} | {_format_number(result.ratio.median)} ×"
+                ratio = _format_ratio(result.ratio.median, own.value.median / result.value.median)
+                cells = f"{prefix} | {reference} | {ratio}"
                 lines.append(_Line(cells, result.target, _meets(result.ratio.median, result.target)))
     return lines
+
+
+def _format_ratio(median_ratio: float, ratio_of_medians: float) -> str:
+    text = f"{_format_number(median_ratio)} ×"
+    if math.isclose(median_ratio, ratio_of_medians, rel_tol=RATIO_TOLERANCE):
+        return text
+    return f"{text} (medians: {_format_number(ratio_of_medians)} ×)"
 
 
 def _meets(value: float, target: str) -> bool | None:

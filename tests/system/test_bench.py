@@ -31,6 +31,11 @@ async def test_ratios_are_per_round_and_exclude_the_warm_up() -> None:
     assert (own.value, reference.ratio) == (Spread(55, 10, 100), Spread(10, 10, 10))
 
 
+async def test_a_ratio_that_the_medians_contradict_is_shown_with_their_ratio() -> None:
+    row = await measure(1, 1, 5, 5, 6, 4, 7, 8)
+    assert "| 6 messages/s | other: 5 | 1 × (medians: 1.2 ×) |" in report.format_table({1: row})
+
+
 def test_percentile() -> None:
     assert [percentile([3, 1, 2], fraction) for fraction in (0, 0.5, 1)] == [1, 2, 3]
 

@@ -8,7 +8,8 @@ import signal
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, given, seed, settings
+from hypothesis import strategies as st
 
 from tests.support import deadlines
 from tests.support.hypothesis_examples import count_examples
@@ -41,7 +42,18 @@ def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 def pytest_collection() -> None:
     """Pause the garbage collector until `pytest_collection_finish`. It would only scan what stays alive."""
+    _register_hypothesis_random()
     gc.disable()
+
+
+@seed(0)
+@given(st.none())
+def _register_hypothesis_random(_: None) -> None:
+    """Make Hypothesis register its random number generator, which must happen before `gc.freeze`.
+
+    Hypothesis registers the generator in the first test with a fixed seed, which every test has in CI. It warns if
+    `gc.get_referrers` finds no owner. The owner is a thread-local dict, which `gc.freeze` hides from Python 3.14 on.
+    """
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -56,7 +56,8 @@ _SHUTDOWN_TIMEOUT = 120.0  # seconds to disconnect clients, flush writes and sto
 def command(**values: object) -> None:
     """Run a unibus node: an HTTP control plane and a supervised nats-server with JetStream.
 
-    Every option can also be set in the environment: --http-bind is UNIBUS_HTTP_BIND.
+    No option is required. Every option can also be set in the environment: --http-bind is UNIBUS_HTTP_BIND.
+    In a SIZE, K, M, G and T are powers of 1024.
     """
     notifier = SystemdNotifier(notify_environment(), os.getpid())
     try:

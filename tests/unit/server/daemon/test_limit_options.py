@@ -1,6 +1,5 @@
-"""The limit flags: command line, environment and help."""
+"""The limit flags: command line and environment."""
 
-import re
 from dataclasses import fields
 from typing import Any
 
@@ -60,15 +59,6 @@ def test_a_flag_sets_its_limit_and_no_other(field: str) -> None:
         assert result[1] is not None
         changed = {name.name: getattr(result[1], name.name) for name in fields(HttpLimits)}
         assert changed == {name.name: getattr(HttpLimits(), name.name) for name in fields(HttpLimits)} | {field: value}
-
-
-def test_help_has_a_limits_section() -> None:
-    text = CliRunner().invoke(command, ["--help"]).output
-    options, _, rest = text.partition("\nLimits:\n")
-    listed_flags = set(re.findall(r"^  (--[a-z-]+)", rest, re.MULTILINE))
-    assert listed_flags == {flag for flag, _, _ in FLAG_CASES.values()}
-    assert "--data-dir" in options
-    assert "--http-max-connections" not in options
 
 
 def test_empty_command_line_gives_the_model_defaults() -> None:

@@ -88,7 +88,7 @@ class NodeFlags(_Section):
             click.Choice(["off", "enforce"]),
         ),
     ] = "enforce"
-    blob_max_size: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
+    blob_max_size: Annotated[str, Flag("Maximum blob size.", metavar="SIZE")] = "10G"
     blob_quota_per_user: Annotated[str | None, _size("Blob storage per user.", "1/8 of the disk, up to 10G")] = None
     blob_quota_total: Annotated[str | None, _size("Blob storage for all users.", "90% of the disk, up to 100G")] = None
     record_quota_count: Annotated[
@@ -298,19 +298,39 @@ def _flag_name(field_name: str) -> str:
     return "--" + field_name.removesuffix("_").replace("_", "-")  # a trailing underscore avoids a Python keyword
 
 
+_HELP_SECTIONS: dict[str, tuple[str, ...]] = {
+    "Options for a first node": ("data_dir", "http_bind", "nats_bind", "bus_auth", "tls"),
+    "TLS with your own certificates": ("tls_cert", "tls_key", "tls_client_ca"),
+    "Proxies and forwarded ports": tuple(ProxyFlags.model_fields),
+    "External nats-server": tuple(ExternalNatsFlags.model_fields),
+    "Embedded nats-server": ("nats_server", "nats_max_connections", "nats_operator"),
+    "Storage": ("store", "nats_max_store", "nats_blob_percent", "abandoned_days", "scrub_interval"),
+    "Cluster": ("node_name", *ClusterFlags.model_fields),
+    "Quotas": (
+        "blob_max_size",
+        "blob_quota_per_user",
+        "blob_quota_total",
+        "record_quota_count",
+        "record_quota_size",
+        "record_quota_total",
+        "directory_quota_size",
+        "rooms_per_user",
+    ),
+    "HTTP limits": tuple(LimitFlags.model_fields),
+}
+
+
 class SectionedCommand(click.Command):
-    """A command whose help lists the cluster flags and the limits under their own headings."""
+    """A command whose help lists the flags under headings, beginning with those that a first node needs."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the options, section by section."""
-        titles = dict.fromkeys(ClusterFlags.model_fields, "Cluster") | dict.fromkeys(LimitFlags.model_fields, "Limits")
-        sections: dict[str, list[tuple[str, str]]] = {"Options": [], "Cluster": [], "Limits": []}
-        for param in self.get_params(ctx):
-            if (row := param.get_help_record(ctx)) is not None:
-                sections[titles.get(param.name or "", "Options")].append(row)
-        for title, rows in sections.items():
+        """Write the options, section by section. Those without a section come last."""
+        rows = {param.name: row for param in self.get_params(ctx) if (row := param.get_help_record(ctx))}
+        for title, names in _HELP_SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl(rows)
+                formatter.write_dl([rows.pop(name) for name in names])
+        with formatter.section("Other options"):
+            formatter.write_dl(list(rows.values()))
 
 
 def check_environment(context: click.Context) -> list[str]:

@@ -1,8 +1,13 @@
-"""A bus of the previous release is upgraded and goes back, while clients of both releases send without a pause."""
+"""A bus of the previous release is upgraded and goes back, while clients of both releases send without a pause.
+
+The bus stores enough for today's release to keep its indexes.
+"""
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from hashlib import sha256
 from pathlib import Path
 from subprocess import PIPE
 
@@ -10,14 +15,37 @@ import pytest
 
 from tests.support.builders import identity
 from tests.support.bus import RunningBus
-from tests.support.cluster import open_cluster
+from tests.support.cluster import Health, open_cluster
 from tests.support.load import ParallelSenders
+from tests.support.polling import eventually
 from tests.system.compat import numbered_traffic
 from tests.system.compat.releases import PREVIOUS, against, command_prefix_of, launcher_of
 from unibus import Client, __version__
 from unibus.client._config.identity_file import save_identity
+from unibus.client._http.health import fetch_health
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900), against(PREVIOUS)]
+
+STORED_BYTES = 225_000_000
+MESSAGE_BYTES = 900_000
+
+
+@asynccontextmanager
+async def store_history(ada: Client) -> AsyncIterator[None]:
+    """Fill a room, and check at the end that the room still has exactly those messages."""
+    room = await ada.create_room("history")
+    digests = []
+    for _ in range(STORED_BYTES // MESSAGE_BYTES):
+        data = os.urandom(MESSAGE_BYTES)
+        await room.send(data)
+        digests.append(sha256(data).digest())
+    yield
+    assert [sha256(message.data).digest() async for message in room.messages("start", follow=False)] == digests
+
+
+def has_loaded_indexes(health: Health) -> bool:
+    indexes = health["broker"]["indexes"]
+    return bool(indexes and not indexes["problem"] and indexes["loaded_bytes"] > STORED_BYTES)
 
 
 @asynccontextmanager
@@ -62,9 +90,18 @@ async def test_node(old: Path, tmp_path: Path) -> None:
     async with aclosing(RunningBus(tmp_path / "data", process=True)) as bus:
         await bus.launch(launcher=launcher_of(old))
         await bus.bootstrap("bob")
-        async with bus.connect_as("ada") as ada, run_load(ada, old, tmp_path, bus.url) as wait_progress:
+
+        async def is_loaded() -> bool:
+            return has_loaded_indexes((await fetch_health(bus.url, timeout=5)).model_dump(mode="json"))
+
+        async with (
+            bus.connect_as("ada") as ada,
+            store_history(ada),
+            run_load(ada, old, tmp_path, bus.url) as wait_progress,
+        ):
             await bus.stop()
             await bus.start()
+            await eventually(is_loaded)
             await wait_progress()
 
             await bus.stop()
@@ -80,6 +117,7 @@ async def test_cluster(old: Path, tmp_path: Path) -> None:
         await cluster.bootstrap("bob")
         async with (
             cluster.connect_as("ada") as ada,
+            store_history(ada),
             run_load(ada, old, tmp_path, cluster.urls("n2"), cluster.ca) as wait_progress,
         ):
             for version, command_prefix in ((__version__, ()), (PREVIOUS, command_prefix_of(old))):
@@ -90,3 +128,5 @@ async def test_cluster(old: Path, tmp_path: Path) -> None:
                     reports = await cluster.wait_for(lambda health: health["status"] == "ok" and health["in_sync"])
                     assert reports[node.name]["version"] == version
                     await wait_progress()
+                if not command_prefix:
+                    await cluster.wait_for(has_loaded_indexes)

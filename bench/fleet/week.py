@@ -159,7 +159,7 @@ async def _read_old_history(url: str, age: int, stopwatch: Stopwatch) -> None:
         room = await owner.room("quiet")
         try:
             async for _ in room.messages(since, follow=False, limit=1):
-                stopwatch.report("a reader of old history is not refused")
+                stopwatch.report("a reader of old history has its first message")
         except UnibusError as error:
             stopwatch.report(f"a reader of old history gives up: {error}")
         async for _ in room.messages(since, limit=1):

@@ -5,6 +5,12 @@ import re
 from pathlib import Path, PurePosixPath
 
 MIN_SOFT_LIMIT = 256 * 2**20
+GO_THREADS = 8
+"""nats-server's `GOMAXPROCS`, however many cores the machine has.
+
+With two, a reader of old history can load blocks faster than Go's garbage collector frees them. In a store of 23 GB,
+nats-server then grew to 2.4 times its soft limit, and was killed. With eight, it stayed below 1.5 times the limit.
+"""
 _BYTES = re.compile(r"^(\d+)$", re.MULTILINE)  # a file without a limit contains "max"
 _INHERITED_BYTES = re.compile(r"^hierarchical_memory_limit (\d+)$", re.MULTILINE)
 """In cgroup v1, the smallest limit of a cgroup and its parents, including parents that a container cannot see."""

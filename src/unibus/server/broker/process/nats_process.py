@@ -74,6 +74,11 @@ class NatsProcess:
         Raises:
             BrokerUnavailableError: The process cannot be spawned.
         """
+        environment = {
+            "GOMEMLIMIT": str(memory.find_soft_limit()),
+            "GOMAXPROCS": str(memory.GO_THREADS),
+            "GODEBUG": _PLAIN_TCP,
+        }
         try:
             process = await asyncio.create_subprocess_exec(
                 *launch.command_prefix(),
@@ -83,7 +88,7 @@ class NatsProcess:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.DEVNULL,
                 stderr=asyncio.subprocess.PIPE,
-                env={"GOMEMLIMIT": str(memory.find_soft_limit()), "GODEBUG": _PLAIN_TCP},
+                env=environment,
                 pass_fds=descriptors,
                 start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops nats-server
             )

@@ -63,7 +63,9 @@ def _is_running(pid: int) -> bool:
 
 @pytest.mark.usefixtures("harness")
 async def test_server_has_a_soft_memory_limit(tmp_path: Path) -> None:
-    assert b"GOMEMLIMIT=" in _process_bytes(_server_pid(tmp_path), "environ")
+    environment = _process_bytes(_server_pid(tmp_path), "environ")
+    assert b"GOMEMLIMIT=" in environment
+    assert b"GOMAXPROCS=8" in environment
 
 
 async def test_killed_server_restarts_with_its_data(harness: BrokerHarness, tmp_path: Path) -> None:

@@ -2,16 +2,20 @@
 
 import asyncio
 import os
+import threading
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 from tests.support.broker.blocks import BLOCK_BYTES, count_bytes_read
 from tests.support.broker.harness import (
     OTHER_ROOM,
     ROOM,
+    TIMEOUT,
     BrokerHarness,
     LogRecorder,
     TablePolicy,
@@ -21,6 +25,7 @@ from tests.support.processes import trace_nats_server
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.model import subjects
+from unibus.server.broker.indexes import block_files, keeper, loading_gate
 from unibus.server.broker.session import services
 from unibus.server.broker.settings.options import BrokerOptions
 
@@ -48,6 +53,25 @@ def slow_reads(data_dir: Path, seconds: float, *, skip_last: bool = False) -> Ab
 def start_counting_blocks(data_dir: Path) -> Callable[[], int]:
     before = count_bytes_read(data_dir)
     return lambda: round((count_bytes_read(data_dir) - before) / BLOCK_BYTES)
+
+
+@contextmanager
+def hold_keeper(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
+    """Hold the keeper after the newest three blocks until the event is set, in a store that counts as very large."""
+    event = threading.Event()
+
+    def read_first_sequence(directory: Path, block: block_files.BlockId) -> int:
+        if block.number <= 2 * BLOCKS - 3:
+            event.wait(TIMEOUT)
+        return block_files.read_first_sequence(directory, block)
+
+    monkeypatch.setattr(keeper, "read_first_sequence", read_first_sequence)
+    monkeypatch.setattr(keeper, "MAX_UNLOADED_BYTES", 0)
+    monkeypatch.setattr(loading_gate, "MAX_UNGATED_BYTES", 0)
+    try:
+        yield event
+    finally:
+        event.set()
 
 
 @dataclass

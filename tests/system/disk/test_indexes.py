@@ -9,20 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, MemberConnection, SettableClock
+from tests.support.broker.harness import OTHER_ROOM, ROOM, MemberConnection, SettableClock
 from tests.support.polling import eventually
 from tests.system.disk.large_store import (
     BLOCKS,
     MIDDLE_FRAME,
     LargeStore,
     fill_store,
+    hold_keeper,
     run_broker,
     start_counting_blocks,
 )
 from unibus._errors import BrokerUnavailableError
 from unibus.model import subjects
 from unibus.model.api.health import IndexStatus
-from unibus.server.broker.indexes import block_files, block_table, keeper, loading_gate
+from unibus.server.broker.indexes import block_table, keeper, loading_gate
 from unibus.server.broker.indexes.block_table import INDEX_LIFETIME
 from unibus.server.broker.retention.sender_purge import PURGE_FILE, UnfinishedPurge
 from unibus.server.broker.scrub.scrubber import Scrubber
@@ -59,19 +60,8 @@ def data_dir(store_template: Path, tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def resume(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
-    """Hold the keeper after the newest three blocks until this event is set, in a store that counts as very large."""
-    event = threading.Event()
-
-    def read_first_sequence(directory: Path, block: block_files.BlockId) -> int:
-        if block.number <= 2 * BLOCKS - 3:
-            event.wait(TIMEOUT)
-        return block_files.read_first_sequence(directory, block)
-
-    monkeypatch.setattr(keeper, "read_first_sequence", read_first_sequence)
-    monkeypatch.setattr(keeper, "MAX_UNLOADED_BYTES", 0)
-    monkeypatch.setattr(loading_gate, "MAX_UNGATED_BYTES", 0)
-    yield event
-    event.set()
+    with hold_keeper(monkeypatch) as event:
+        yield event
 
 
 @pytest.fixture
@@ -201,15 +191,19 @@ async def test_room_with_an_erased_frame_waits_instead_of_searching(
         must_wait = erased == LAST_FRAME
         assert await is_refused(connection, ROOM, after=0)
         assert await is_refused(connection, ROOM, after=MIDDLE_FRAME)
-        assert await is_refused(connection, ROOM, last=True) == must_wait
+        assert await is_refused(connection, ROOM, after=MIDDLE_FRAME, last=True)
+        assert await is_refused(connection, ROOM, rewind={"frames": 1, "bytes": 1 << 20}) or not must_wait
+        assert not await is_refused(connection, ROOM, last=True)
+        assert not await is_refused(connection, ROOM, time=round(time.time() * 1000))
         assert await is_lookup_refused(store.broker.read_latest(sender, ROOM, [sender])) == must_wait
         assert await is_lookup_refused(store.broker.messages.measure_room(ROOM)) == must_wait
-        assert not await is_lookup_refused(store.broker.read_latest(sender, ROOM, [connection.member.user]))
+        assert await store.broker.read_latest(sender, ROOM, [connection.member.user, sender]) == ([], 1)
 
         follower = await connection.read(after=LAST_FRAME)
         await connection.publish(data=b"new")
         assert await follower.bodies(1) == [b"new"]
-        assert not await is_refused(connection, ROOM, last=True)
+        delivery_request = {"room": ROOM, "token": "t" * 22, "after": LAST_FRAME, "last": True}
+        assert (await connection.request_delivery(delivery_request))["last"] == LAST_FRAME + 1
         assert count_blocks() <= MAX_BLOCKS_READ
 
         resume.set()

@@ -6,6 +6,7 @@ import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 import nats.errors
@@ -28,6 +29,7 @@ from tests.system.disk.large_store import (
     MIDDLE_FRAME,
     LargeStore,
     fill_store,
+    hold_keeper,
     run_broker,
     slow_reads,
     start_counting_blocks,
@@ -387,18 +389,27 @@ async def test_deleted_last_message_causes_no_scan_during_the_loading(
         await room.delete_message((await room.frame_messages(await room.send("regretted")))[0])
         assert (await room.latest())["ada"].text == "middle"
     monkeypatch.setattr(keeper, "list_blocks", block_files.list_blocks)
-    monkeypatch.setattr(loading_gate, "MAX_UNGATED_BYTES", 0)
-    monkeypatch.setattr(keeper.IndexKeeper, "run", lambda _: asyncio.sleep(0))
-    await restart(bus)
-    count_blocks = start_counting_blocks(bus.data_dir)
+    with hold_keeper(monkeypatch):
+        await restart(bus)
+        index_keeper = bus.node.broker.supervisor.running().index_keeper
+        assert index_keeper is not None
+        await eventually(lambda: index_keeper.total_bytes - index_keeper.unloaded_bytes > 20_000_000)
+        count_blocks = start_counting_blocks(bus.data_dir)
 
-    async with connect(bus.url, identity("ada"), timeout=1) as ada:
-        room = await ada.room("quiet")
-        for read in (room.history, room.latest, ada.admin.room_usage):
-            with pytest.raises(UnavailableError, match="the node is loading its message history"):
-                await read()
-        assert (await (await ada.room("busy")).latest()).keys() == {"ada"}
-    assert count_blocks() <= 2
+        async with connect(bus.url, identity("ada"), timeout=1) as ada:
+            room = await ada.room("quiet")
+            for read in (room.history, room.latest, ada.admin.room_usage):
+                with pytest.raises(UnavailableError, match="the node is loading its message history"):
+                    await read()
+            assert (await (await ada.room("busy")).latest()).keys() == {"ada"}
+
+            # The pager and the gateway read like this, to learn that the node serves a room.
+            since = datetime.now(UTC)
+            assert [message async for message in room.messages("now", follow=False)] == []
+            assert [message async for message in room.messages(since, follow=False)] == []
+            await room.send("new")
+            assert [message.text async for message in room.messages(since, follow=False)] == ["new"]
+        assert count_blocks() <= 2
 
 
 async def test_unreadable_block_is_not_taken_for_an_empty_room(bus: RunningBus) -> None:

@@ -54,7 +54,10 @@ class UsageService:
         return RoomUsagePage(rooms=rooms, next=rooms[-1].room if len(rooms) < len(logs) else None)
 
     async def _describe_room(self, room: str, blob_bytes: int, stream_bytes: int) -> RoomUsageView:
-        """Describe a room without loading its log, which can take seconds and would evict a room that is in use."""
+        """Describe a room without loading its log, which can take seconds and would evict a room that is in use.
+
+        Only a node that is loading a large store's indexes needs the log, to learn of erased frames.
+        """
         messages = await self._messages.measure_room(room)
         retention = await self._read_retention(room)
         return RoomUsageView(

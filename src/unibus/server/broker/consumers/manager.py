@@ -33,7 +33,7 @@ from unibus.server.broker.lost_replies import ReplyLostError
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.frame_sizes import find_last_before
+from unibus.server.broker.stream.frame_sizes import find_first_after, find_last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
 
@@ -67,8 +67,8 @@ class ConsumerManager:
 
     `skip_ahead` gets a room, a sequence and the stream's state. It returns a sequence to start after that is cheaper
     for nats-server, and from which the reader gets the same frames. `admit` is called before each read of a room's
-    frames, and `admit_last` before a lookup of its last frame. Both raise if the reader must wait. `list_peers` returns
-    the names of the other nodes that are up.
+    frames, and raises if that read must wait. `can_find_last` returns whether looking up a room's last frame is cheap.
+    `list_peers` returns the names of the other nodes that are up.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class ConsumerManager:
         check_replica: Callable[[str | None], Awaitable[None]],
         skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
         admit: Callable[[str, int], Awaitable[int]],
-        admit_last: Callable[[str], Awaitable[None]],
+        can_find_last: Callable[[str], Awaitable[bool]],
         list_peers: Callable[[], Iterable[str]],
     ) -> None:
         self._conns = conns
@@ -95,7 +95,7 @@ class ConsumerManager:
         self._identity = identity
         self._skip_ahead = skip_ahead
         self._admit = admit
-        self._admit_last = admit_last
+        self._can_find_last = can_find_last
         self._deleter = ConsumerDeleter(conns, log, identity, list_peers)
         self._hidden_until: dict[str, int] = {}  # by room, the last sequence that must not be delivered
         self._opening: dict[registry.Delivery, bool] = {}
@@ -338,13 +338,19 @@ class ConsumerManager:
             raise BrokerUnavailableError("the delivery was closed while it was being opened: try again")
 
     async def _seek(self, request: registry.DeliveryRequest, after: int, numbering: Numbering) -> tuple[int, int]:
-        """Return the frame number to start after, and the number of the room's last frame."""
+        """Return the frame number to start after, and a number beyond which the room has no frame."""
         conns = self._conns
         room = request.delivery.room
-        await self._admit_last(room)
-        last = await seek.find_last(conns, room)
+        can_find_last = await self._can_find_last(room)
         if request.time is not None:
-            after = numbering.number(await find_last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
+            timestamp = min(request.time / 1000, _MAX_SEEK_TIME)
+            after = numbering.number(await find_last_before(conns, room if can_find_last else "*", timestamp))
+        if not can_find_last:
+            # Without a rewind, the reader needs the last frame only if that frame follows the reader's start.
+            start = await self._admit(room, 0 if request.rewind else numbering.sequence(after))
+            if not request.rewind and await find_first_after(conns, room, start) is None:
+                return after, after
+        last = await seek.find_last(conns, room)
         if request.rewind is not None:
             start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind, self._admit)
             # A refused rewind is not charged, or its retries would use up the rate of the user's other readers.

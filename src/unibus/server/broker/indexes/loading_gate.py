@@ -7,6 +7,8 @@ one block. But it does not correct either after an erasure, and then searches fr
 """
 
 import time
+from collections.abc import Sequence
+from itertools import takewhile
 
 from unibus._errors import BrokerUnavailableError
 from unibus.server.broker.indexes.keeper import IndexKeeper
@@ -70,6 +72,21 @@ class LoadingGate:
         """
         if (keeper := self._get_loading_keeper()) and not await self.can_find_last(room, sender):
             raise _refuse(keeper)
+
+    async def admit_senders(self, room: str, senders: Sequence[str]) -> Sequence[str]:
+        """Return the leading `senders` whose last frames can be looked up without loading much.
+
+        A client that asks about its own user lists that user first, and must not wait because of another sender.
+
+        Raises:
+            BrokerUnavailableError: The first sender's lookup must wait.
+        """
+        if not senders or self._get_loading_keeper() is None:
+            return senders
+        first, *others = senders
+        await self.admit_last(room, first)
+        erased = await self._policy.list_erased_senders(room)
+        return [first, *takewhile(lambda sender: sender not in erased, others)]
 
     async def can_find_last(self, room: str, sender: str = "*") -> bool:
         """Return False if looking up the last frame of `sender` in `room` might search through unloaded blocks."""

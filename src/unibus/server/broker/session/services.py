@@ -191,7 +191,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         scrubber.check_readable,
         IdleReaders(conns, options, scrubber.check_readable, loading_gate).skip_ahead,
         loading_gate.admit,
-        loading_gate.admit_last,
+        loading_gate.can_find_last,
         monitor.peers,
     )
     scope.on_close(consumers.close)
@@ -236,7 +236,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         members=members,
         connection_lister=connection_lister,
         consumers=consumers,
-        latest=LatestFrames(conns, consumers.hidden_until, scrubber.check_readable, loading_gate.admit_last),
+        latest=LatestFrames(conns, consumers.hidden_until, scrubber.check_readable, loading_gate.admit_senders),
         ingest=ingest,
         ingest_connections=ingest_connections,
         retention=retention,

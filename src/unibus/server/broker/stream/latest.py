@@ -36,7 +36,7 @@ class LatestFrames:
         conns: The daemon's connections to nats-server.
         hidden_until: Returns a room's last sequence that no reader may get.
         check_leader: Raises if the stream leader's replica may be damaged.
-        admit: Gets a room and a sender, and raises if their lookup must wait.
+        admit: Gets a room and senders, and returns the first senders whose lookups need not wait.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class LatestFrames:
         conns: SystemConnections,
         hidden_until: Callable[[str], int],
         check_leader: Callable[[], Awaitable[None]],
-        admit: Callable[[str, str], Awaitable[None]],
+        admit: Callable[[str, Sequence[str]], Awaitable[Sequence[str]]],
     ) -> None:
         self._conns = conns
         self._hidden_until = hidden_until
@@ -64,7 +64,7 @@ class LatestFrames:
                 await asyncio.sleep(self._resume_at - time.monotonic())
                 started_at = time.monotonic()
                 try:
-                    frames = await self._fill_page(room, senders, numbering)
+                    frames = await self._fill_page(room, await self._admit(room, senders), numbering)
                 finally:
                     duration = time.monotonic() - started_at
                     self._resume_at = time.monotonic() + duration
@@ -87,7 +87,6 @@ class LatestFrames:
         return frames
 
     async def _look_up(self, room: str, sender: str, numbering: Numbering) -> LatestFrame | None:
-        await self._admit(room, sender)
         # `get_message` would parse the headers, which a sender may have malformed.
         query = {"last_by_subj": room_messages(room, sender)}
         response = await self._conns.js.request_or_none(f"STREAM.MSG.GET.{STREAM}", query)

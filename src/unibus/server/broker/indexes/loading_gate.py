@@ -3,7 +3,8 @@
 nats-server would otherwise load all those blocks at once, and nobody could send meanwhile.
 
 nats-server remembers each subject's first and last block, so it normally finds a room's first or last frame by reading
-one block. But it does not correct either after an erasure, and then searches from the erased frame to the next one.
+one block. An erasure leaves those two block numbers unchanged, so nats-server must then search from the erased frame
+to the nearest remaining frame.
 """
 
 import time

@@ -8,8 +8,8 @@ MIN_SOFT_LIMIT = 256 * 2**20
 GO_THREADS = 8
 """nats-server's `GOMAXPROCS`, however many cores the machine has.
 
-With two, a reader of old history can load blocks faster than Go's garbage collector frees them. In a store of 23 GB,
-nats-server then grew to 2.4 times its soft limit, and was killed. With eight, it stayed below 1.5 times the limit.
+The value comes from measurements with readers of old history in a store of 23 GB. With two threads, nats-server grew to
+2.4 times its soft limit, and was killed. With eight, nats-server stayed below 1.5 times the limit. See decision 0110.
 """
 _BYTES = re.compile(r"^(\d+)$", re.MULTILINE)  # a file without a limit contains "max"
 _INHERITED_BYTES = re.compile(r"^hierarchical_memory_limit (\d+)$", re.MULTILINE)

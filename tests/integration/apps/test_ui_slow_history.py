@@ -246,3 +246,23 @@ async def test_new_alert_notifies_after_a_restore_and_can_be_acknowledged(scenar
         assert notice.button is not None
         await press(notice.button, scenario.feed, scenario.session.changes)
         assert not scenario.feed.is_loaded
+
+
+async def test_new_alert_notifies_after_a_second_restart_during_the_loading(scenario: Scenario) -> None:
+    await scenario.ops.send("chat")
+    await scenario.unload_history()
+    async with scenario.run_pager():
+        await eventually(lambda: scenario.session.can_read)
+        await scenario.fire("First")
+        await scenario.wait_for_page("First")
+        scenario.loaded_after = sys.maxsize
+        await scenario.close_deliveries()
+        await scenario.fire("Missed")
+        await scenario.unload_history()
+        await scenario.fire("New")
+        await scenario.wait_for_page("New")
+
+        scenario.loaded_after = 0
+        await scenario.wait_until_loaded()
+        await scenario.wait_for_page("Missed")
+    assert [scenario.titles.count(title) for title in ("First", "New", "Missed")] == [1, 1, 1]

@@ -235,21 +235,29 @@ class RoomFeed:
                 state.add(message)
                 start = message
 
-        # 2. Notify of those messages, and of all that follow.
+        # 2. Notify of those messages, and of all that follow. Start over if the node restarts and refuses to continue.
         self._replace_state(state)
         self.error = None
         self._changes.notify()
-        end = state.position
+        refused = asyncio.Event()
         self._is_stopgap_reading = True
         try:
-            async with aclosing(self.room.messages(start, on_rejected=self._report)) as messages:
-                async for message in messages:
-                    if state.position == end:  # after a restore, the first new message may look as if it was read
-                        self._preferences.rewind(self.room.id, Position(message.position.sequence - 1, sys.maxsize))
-                    state.add(message)
-                    self._changes.notify()
+            await wait_first(
+                self._read_into_stand_in(state, start, refused.set), wait_until_history_is_refused(self.room, refused)
+            )
         finally:
             self._is_stopgap_reading = False
+
+    async def _read_into_stand_in(
+        self, state: RoomState, start: datetime | Message, on_refused: Callable[[], None]
+    ) -> None:
+        end = state.position
+        async with aclosing(follow_messages(self.room, start, self._report, on_refused)) as messages:
+            async for message in messages:
+                if state.position == end:  # after a restore, the first new message may look as if it was read
+                    self._preferences.rewind(self.room.id, Position(message.position.sequence - 1, sys.maxsize))
+                state.add(message)
+                self._changes.notify()
 
     def _replace_state(self, stand_in: RoomState) -> None:
         if self._loader is not None:

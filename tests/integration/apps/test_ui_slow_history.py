@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,7 +17,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.polling import eventually
 from tests.support.ui import account_of
 from unibus import Alert, Position, Room
-from unibus._errors import BrokerUnavailableError
+from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.apps.pager.buttons import press
 from unibus.apps.pager.outlet import Outlet
 from unibus.apps.pager.preferences.deliveries import LOCAL_OUTLET
@@ -266,3 +267,30 @@ async def test_new_alert_notifies_after_a_second_restart_during_the_loading(scen
         await scenario.wait_until_loaded()
         await scenario.wait_for_page("Missed")
     assert [scenario.titles.count(title) for title in ("First", "New", "Missed")] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("item", ["question", "alert"])
+async def test_button_does_not_take_an_unloaded_item_for_closed(scenario: Scenario, item: str) -> None:
+    monkeypatch = scenario.monkeypatch
+    asking = None
+    async with scenario.run_pager():
+        await scenario.wait_until_loaded()
+        if item == "question":
+            asking = asyncio.create_task(scenario.ops.ask("Deploy?", approvers=["ada"]))
+        else:
+            await scenario.fire("Disk full")
+        [notice] = await eventually(scenario.outlets[-1].take)
+    assert notice.button is not None
+    [message] = await scenario.ops.history(1)
+    await scenario.unload_history()
+    async with scenario.run_pager():
+        await eventually(lambda: scenario.session.can_read)
+        with monkeypatch.context() as patch:
+            patch.setattr("unibus.apps.pager.buttons.TIMEOUT", 0.5)
+            patch.setattr(RoomFeed, "find", AsyncMock(return_value=message))  # the node can serve a part of the history
+            with pytest.raises(UnreachableError, match="not confirmed"):
+                await press(notice.button, scenario.feed, scenario.session.changes)
+        scenario.loaded_after = 0
+        await press(notice.button, scenario.feed, scenario.session.changes)
+    if asking is not None:
+        assert (await asking).answer == "deny"

@@ -71,6 +71,8 @@ async def press(button: Button, feed: RoomFeed, changes: Changes) -> None:
 
 async def _acknowledge(button: Button, feed: RoomFeed, changes: Changes) -> None:
     message = await _find_alert(button, feed)
+    series = OpenItems.series_of(message)
+    await changes.wait_until(lambda: feed.state.has_items or series in feed.state.items.alerts)
     if not _check_alert(message, feed.state.items):
         await _reply(message, "ack", feed, changes)
     if not _check_alert(message, feed.state.items):
@@ -78,6 +80,7 @@ async def _acknowledge(button: Button, feed: RoomFeed, changes: Changes) -> None
 
 
 async def _deny(button: Button, feed: RoomFeed, changes: Changes) -> None:
+    await changes.wait_until(lambda: feed.state.has_items or button.message in feed.state.items.questions)
     state = feed.state.items.questions.get(button.message)
     if state is None:
         raise ConstraintError("the question is no longer open")

@@ -294,3 +294,13 @@ async def test_button_does_not_take_an_unloaded_item_for_closed(scenario: Scenar
         await press(notice.button, scenario.feed, scenario.session.changes)
     if asking is not None:
         assert (await asking).answer == "deny"
+
+
+async def test_open_page_holds_back_no_alert_that_it_cannot_show(scenario: Scenario) -> None:
+    await scenario.ops.send("chat")
+    await scenario.unload_history()
+    async with scenario.run_pager():
+        scenario.feed.watched_until = float("inf")
+        await scenario.fire("New")
+        await scenario.wait_for_page("New")
+        assert not scenario.feed.is_loaded

@@ -150,7 +150,7 @@ class Outlet:
             decision = self._decide_if_changed(room, own_gateway, now)
             wake_in = min(wake_in, decision.wake_at - now)
             watched_for = feed.watched_until - time.monotonic()
-            if watched_for > 0:  # the person sees this room's messages arrive
+            if watched_for > 0 and feed.is_loaded:  # the person sees this room's messages arrive
                 wake_in = min(wake_in, watched_for)
                 # Otherwise a stolen phone could silence every device, without a trace, by claiming to watch.
                 due += [item for item in decision.due if item.reason is Reason.REMINDER]

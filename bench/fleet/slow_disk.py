@@ -36,6 +36,7 @@ _SECCOMP, _FSYNC, _FDATASYNC, _OPENAT, _READ = {
     "x86_64": (317, 74, 75, 257, 0),
     "aarch64": (277, 82, 83, 56, 63),
 }[platform.machine()]
+_PIDFD_OPEN = 434  # conda's builds of Python lack os.pidfd_open
 _SET_NO_NEW_PRIVILEGES = 38  # prctl(2)
 _SET_FILTER, _NEW_LISTENER, _WAIT_KILLABLE = 1, 8, 32  # seccomp(2)
 _LOAD, _EQUAL, _GREATER, _HAS_BITS, _RETURN = 0x20, 0x15, 0x25, 0x45, 0x06  # BPF opcodes
@@ -133,7 +134,7 @@ def _delay_calls(directory: Path, usage: DiskUsage, listener: int, program: int)
 
 def main(directory: Path, command: list[str]) -> None:
     usage = read_usage(directory)
-    program = os.pidfd_open(os.getpid())
+    program = ctypes.CDLL(None).syscall(_PIDFD_OPEN, os.getpid(), 0)
     listener = _install_filter()
     if os.fork():
         os.execv(command[0], command)  # noqa: S606 - the launcher's purpose

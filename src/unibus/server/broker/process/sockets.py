@@ -5,6 +5,7 @@ process. The functions block for a few milliseconds.
 """
 
 import contextlib
+import ctypes
 import os
 import socket
 import struct
@@ -16,7 +17,8 @@ from pathlib import Path
 
 from unibus._util.addresses import try_parse_ip
 
-_PIDFD_GETFD = 438  # the same on every architecture that nats-server is built for, except MIPS
+# These numbers are the same on every architecture that nats-server is built for, except MIPS.
+_SYSTEM_CALLS = {"pidfd_open": 434, "pidfd_getfd": 438}
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # SO_LINGER without a delay, so that the kernel drops the unsent output
 
 Peer = tuple[IPv4Address | IPv6Address | None, int]
@@ -89,16 +91,19 @@ def shut_down(pid: int, tcp_socket: TcpSocket) -> bool:
 
 
 def _copy_descriptor(pid: int, descriptor: int) -> int:
-    import ctypes  # Python has no binding for pidfd_getfd
-
-    process = os.pidfd_open(pid)
+    process = _call_kernel("pidfd_open", pid, 0)
     try:
-        copy: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_GETFD, process, descriptor, 0)
+        return _call_kernel("pidfd_getfd", process, descriptor, 0)
     finally:
         os.close(process)
-    if copy < 0:
-        raise OSError(ctypes.get_errno(), f"pidfd_getfd: {os.strerror(ctypes.get_errno())}")
-    return copy
+
+
+def _call_kernel(name: str, *arguments: int) -> int:
+    """Make a system call. Python has no binding for pidfd_getfd, and conda's builds also lack `os.pidfd_open`."""
+    result: int = ctypes.CDLL(None, use_errno=True).syscall(_SYSTEM_CALLS[name], *arguments)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
+    return result
 
 
 def _map_descriptors(pid: int) -> dict[str, int]:

@@ -71,6 +71,18 @@ async def test_revoked_socket_is_closed_and_a_slow_reader_is_not(tmp_path: Path,
             assert is_open(honest)
 
 
+async def test_revoked_socket_is_closed_on_a_python_without_pidfd_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("os.pidfd_open", raising=False)  # as in conda's builds
+    async with run_broker(tmp_path, "127.0.0.1") as harness:
+        mallory = harness.member(ROOM)
+        with await block(harness, mallory) as revoked:
+            await harness.broker.disconnect(mallory.user)
+            await asyncio.to_thread(wait_reset, revoked)
+            await harness.log.wait_for(CLOSED)
+
+
 async def test_socket_is_closed_if_its_backlog_overflows_before_the_revocation(tmp_path: Path) -> None:
     async with run_broker(tmp_path, "127.0.0.1") as harness:
         mallory = harness.member(ROOM)

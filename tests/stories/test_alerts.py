@@ -9,6 +9,7 @@ import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -20,6 +21,7 @@ from tests.support.cli import CliUser
 from tests.support.cli_devices import succeed
 from tests.support.phones import ReminderClock, serve_phones, subscribe
 from tests.support.push_service import Subscriber, run_push_service
+from tests.support.ui import wait_state
 from unibus.apps.ui.session.account import Account
 
 
@@ -54,7 +56,13 @@ async def pager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
             yield Pager(alice, gateway, page, phone)
 
 
+def is_ops_loaded(state: Any) -> bool:
+    return any(room["name"] == "ops" and not room["loading_items"] for room in state["rooms"])
+
+
 async def test_urgent_alert_buzzes_until_it_is_acknowledged(pager: Pager, monkeypatch: pytest.MonkeyPatch) -> None:
+    # An alert's reminders count from when its room is loaded, so the clock must not jump before that.
+    await wait_state(pager.page, is_ops_loaded)
     clock = ReminderClock(monkeypatch)
     alert = {"Title": "Disk full", "Priority": "urgent", "Sequence-ID": "disk"}
 

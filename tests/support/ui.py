@@ -1,6 +1,7 @@
 """Accounts for the web interface, and calls to it without a browser."""
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,14 @@ async def wait_phase(http: ClientSession, phase: str) -> Any:
     async with http.get("/api/events") as response:
         async for line in response.content:
             if line.startswith(b"data: ") and (state := json.loads(line[6:]))["phase"] == phase:
+                return state
+    raise AssertionError("the stream ended")
+
+
+async def wait_state(http: ClientSession, condition: Callable[[Any], object]) -> Any:
+    async with http.get("/api/events") as response:
+        async for line in response.content:
+            if line.startswith(b"data: ") and (state := json.loads(line[6:])).get("me") and condition(state):
                 return state
     raise AssertionError("the stream ended")
 

@@ -5,7 +5,7 @@ import json
 import re
 import shutil
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,7 +21,7 @@ from tests.support.cli import CliUser
 from tests.support.devices import random_identity
 from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
 from tests.support.polling import eventually
-from tests.support.ui import account_of, call, wait_phase
+from tests.support.ui import account_of, call, wait_phase, wait_state
 from unibus import Alert, Client, Profile, Room, connect
 from unibus._facade import new_identity, read_token, redeem_token
 from unibus._machine import disk_reserve
@@ -91,14 +91,6 @@ async def gran(site: Site) -> ClientSession:
 async def fetch(http: ClientSession, method: str, path: str, **options: Any) -> tuple[int, str]:
     async with http.request(method, f"/api/{path}", **options) as response:
         return response.status, await (response.text() if path != "events" else asyncio.sleep(0, ""))
-
-
-async def wait_state(http: ClientSession, condition: Callable[[Any], object]) -> Any:
-    async with http.get("/api/events") as response:
-        async for line in response.content:
-            if line.startswith(b"data: ") and (state := json.loads(line[6:])).get("me") and condition(state):
-                return state
-    raise AssertionError("the stream ended")
 
 
 async def test_only_an_invite_for_this_host_is_admitted(site: Site) -> None:

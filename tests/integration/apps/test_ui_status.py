@@ -11,11 +11,11 @@ import pytest_asyncio
 from aiohttp import ClientSession
 from yarl import URL
 
-from tests.integration.apps.test_ui_hosting import Site, fetch, wait_state
+from tests.integration.apps.test_ui_hosting import Site, fetch
 from tests.support.bus import run_bus
 from tests.support.phones import serve_phones
 from tests.support.polling import eventually
-from tests.support.ui import account_of, call
+from tests.support.ui import account_of, call, wait_state
 from unibus import Room
 from unibus._machine.profile_files import ProfileFile
 from unibus.admin import new_recovery_code

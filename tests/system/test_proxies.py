@@ -227,6 +227,8 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("user", "connections")
     assert "ops" in ada.run_ok("room", "list", "--all")
     assert "ada" in bob.run_ok("tail", "ops", "--latest")
+    bob.run_ok("tail", "ops", "--durable", "collector", "--no-follow")
+    assert [cursor["name"] for cursor in bob.run_json("room", "cursors")] == ["ops"]
     ada.run_ok("signal", "ops", "ping")
     assert "bob is not listening" in ada.run_error("request", "ops", "bob", "hello?")
     assert ada.run("backup", "bus.tar").status == ada.run("verify").status == 0

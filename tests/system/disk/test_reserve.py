@@ -14,13 +14,14 @@ from tests.support.clients import BusEndpoint
 from tests.support.cluster import open_cluster
 from tests.support.daemon import Daemon
 from tests.support.health_checks import get_health, is_healthy, wait_for_health
+from tests.support.polling import eventually
 from tests.support.users import add_users
 from tests.system.disk.test_disk_full import mount_prefix, on_small_disk
 from unibus import Client, Room
 from unibus._errors import StorageUnavailableError
 from unibus._machine.disk_reserve import reserve_size
 from unibus.crypto.identity import IdentityKeys
-from unibus.errors import QuotaExceededError, UnknownUserError
+from unibus.errors import QuotaExceededError, UnavailableError, UnknownUserError
 from unibus.server.services.limits.reserve import CLEANUP, DISK_LOW, REPAIR
 
 pytestmark = pytest.mark.timeout(240)
@@ -64,6 +65,25 @@ async def fill(room: Room, disks: list[Path]) -> None:
         assert usage.free > reserve_size(usage.total) * CLEANUP
     leave_free(disks, 1.01)
     assert await repeat_until_refused(lambda: room.set_topic(os.urandom(100).hex())) == [DISK_LOW]
+
+
+async def purge_through_restarts(client: Client, room: Room) -> None:
+    """Purge a room, although the cluster loses its quorum for longer than a request's timeout.
+
+    A cluster's node whose disk was nearly full restarts nats-server once it has space. The purge gives two nodes that
+    space at the same time.
+    """
+
+    async def try_purge() -> bool:
+        try:
+            await client.admin.purge_room(room.id)
+        except UnavailableError as error:
+            if error.message == DISK_LOW:
+                raise
+            return False
+        return True
+
+    await eventually(try_purge, "the purge", timeout=90)
 
 
 async def check_revocations(connect: Connect, disks: list[Path]) -> None:
@@ -111,10 +131,13 @@ async def check_revocations(connect: Connect, disks: list[Path]) -> None:
         ops = await ada.room("ops")
         assert [message.text for message in await ops.history()] == ["before"]
         await ops.delete_blob(blob)
-        await ada.admin.purge_room(flood.id)
-    with pytest.raises(UnknownUserError):
-        async with connect("mallory"):
-            pass
+        with pytest.raises(UnknownUserError):
+            async with connect("mallory"):
+                pass
+        if len(disks) > 1:
+            await purge_through_restarts(ada, flood)
+        else:
+            await ada.admin.purge_room(flood.id)
     leave_free(disks, None)
 
 

@@ -2,14 +2,16 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.example_cluster import NAMES, example_cluster
 from unibus.deploy.cluster.host_facts import HostFacts
 from unibus.deploy.hosts.deployment import DOWNTIME_ADVICE
-from unibus.deploy.hosts.health import HealthCheckResult, can_lose
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose, parse_health
 from unibus.deploy.hosts.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
+from unibus.model.api.health import BrokerStatus, Health, HistoryStatus, StoreStatus
 from unibus.model.api.replicas import ReplicaStatus
 
 CLUSTER = example_cluster()
@@ -17,6 +19,9 @@ HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)
 DEGRADED = HealthCheckResult(reachable=True, quorum=True, reasons=("the disk is full",))
 NO_QUORUM = HealthCheckResult(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
 UNREACHABLE = HealthCheckResult()
+LOADING = HealthCheckResult(
+    reachable=True, quorum=True, in_sync=True, reasons=("unverified",), history=HistoryStatus(stage="loading")
+)
 STOPPED = HostFacts(installed_at=100)
 OLD = HostFacts(installed_at=100, started_at=50)
 NEW = HostFacts(installed_at=100, started_at=150)
@@ -59,6 +64,41 @@ def test_restarts_outdated_nodes_one_at_a_time() -> None:
     assert isinstance(decide((NEW, DEGRADED), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)), Wait)
     assert decide((NEW, HEALTHY), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)) == Restart("homer")
     assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY)) == Finished()
+
+
+def test_repeated_rollout_waits_for_a_node_that_does_not_serve_its_replica() -> None:
+    waiting = Wait("magnus is not healthy yet: unverified")
+    assert decide((NEW, LOADING), (OLD, HEALTHY), (OLD, HEALTHY)) == waiting
+    assert decide((NEW, LOADING), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)) == waiting
+    assert decide((REKEYED, HEALTHY), (REKEYED, LOADING), (REKEYED, HEALTHY)) == Wait(
+        "homer is not healthy yet: unverified"
+    )
+    assert decide((OLD, HEALTHY), (OLD, LOADING), (OLD, HEALTHY)) == Restart("homer")
+
+
+def test_resumed_change_of_the_secret_does_not_wait_for_replicas_that_need_the_last_node() -> None:
+    cut_off = replace(LOADING, in_sync=False)
+    assert decide((NEW, cut_off), (NEW, cut_off), (REKEYED, NO_QUORUM)) == Restart("datardos")
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [(None, Wait), (HistoryStatus(stage="verifying"), Wait), (HistoryStatus(served=True), Restart)],
+    ids=["0.7", "verifying", "background scrub"],
+)
+def test_unverified_replica_holds_up_a_rollout_unless_it_is_served(
+    history: HistoryStatus | None, expected: type[Action]
+) -> None:
+    replica = ReplicaStatus(node="magnus", content="messages", state="unverified")
+    report = Health(
+        status="degraded",
+        node="magnus",
+        in_sync=True,
+        store=StoreStatus(engine="kv", quorum=True),
+        broker=BrokerStatus(replicas=[replica], history=history),
+    )
+    restarted = parse_health(503, report.model_dump_json().encode())
+    assert isinstance(decide((NEW, restarted), (OLD, HEALTHY), (OLD, HEALTHY)), expected)
 
 
 def test_restart_all() -> None:

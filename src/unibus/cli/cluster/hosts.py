@@ -38,7 +38,7 @@ timeout_option = click.option(
     default=120,
     show_default=True,
     type=click.IntRange(min=1),
-    help="Seconds to wait for each node.",
+    help="Seconds to wait for a node that shows no progress.",
 )
 
 

@@ -13,7 +13,7 @@ from unibus.errors import UnibusError
 from unibus.model.sizes import format_size, pluralize
 
 if TYPE_CHECKING:
-    from unibus.model.api.health import BrokerStatus, Health, IndexStatus, StoreStatus
+    from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 
 _ACCESS = {
     "enforce": "authenticated users, limited to their rooms (enforce)",
@@ -99,7 +99,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
                 else ""
             )
             yield "messages", ", ".join(filter(None, [usage, _describe_durability(broker)]))
-        if broker.indexes and (state := _describe_indexes(broker.indexes)):
+        if state := _describe_history(broker):
             yield "history", state
         address = f"{broker.kind} nats-server {broker.version} on {broker.listen}"
         yield (
@@ -126,7 +126,12 @@ def _describe_tls(health: "Health") -> str:
     return f"ends at the proxy; cleartext from there, {'on loopback' if health.loopback_only else 'over the network'}"
 
 
-def _describe_indexes(indexes: "IndexStatus") -> str:
+def _describe_history(broker: "BrokerStatus") -> str:
+    if broker.history and broker.history.stage:
+        return f"not served by this node yet: {broker.history.progress}"
+    indexes = broker.indexes
+    if indexes is None:
+        return ""
     if indexes.problem:
         return f"reading old messages can stall the bus, because {indexes.problem}"
     if indexes.loading:

@@ -86,7 +86,7 @@ def _explain_rejection(runner: ClusterRunner, desired: DesiredState) -> str:
 
 
 def _explain_lag(health: Mapping[str, HealthCheckResult]) -> str:
-    lagging = (name for name, state in health.items() if not state.in_sync)
+    lagging = (name for name, state in health.items() if not state.in_sync or state.is_warming_up)
     return next((f"{name} is not healthy yet: {'; '.join(health[name].reasons)}" for name in lagging), "")
 
 

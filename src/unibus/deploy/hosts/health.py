@@ -18,7 +18,7 @@ from unibus._util.tls import create_client_context
 from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.errors import InvalidInputError
 from unibus.model.api.client_header import CLIENT_HEADER
-from unibus.model.api.health import BriefHealth, Health, PublicHealth
+from unibus.model.api.health import BriefHealth, Health, HistoryStatus, PublicHealth
 from unibus.model.api.replicas import ReplicaStatus
 
 HEALTH_TIMEOUT = 5.0
@@ -37,6 +37,7 @@ class HealthCheckResult:
         reasons: Why the node is unreachable or unhealthy.
         damaged: The damaged replicas that the node reports.
         in_sync: Replication works. The node may still be degraded, for example by a full quota.
+        history: Whether the node serves its replica of the messages, and its progress. None if that is unknown.
         report: The whole response.
     """
 
@@ -46,7 +47,13 @@ class HealthCheckResult:
     reasons: tuple[str, ...] = ()
     damaged: tuple[ReplicaStatus, ...] = ()
     in_sync: bool = False
+    history: HistoryStatus | None = None
     report: Health | None = field(default=None, compare=False)
+
+    @property
+    def is_warming_up(self) -> bool:
+        """Whether the node is only waiting to serve its replica. No other node has to change for that wait to end."""
+        return self.in_sync and self.history is not None and not self.history.served
 
 
 def parse_health(status: int, body: bytes) -> HealthCheckResult:
@@ -65,8 +72,17 @@ def parse_health(status: int, body: bytes) -> HealthCheckResult:
         reasons=tuple(health.reasons),
         damaged=tuple(replica for replica in health.broker.replicas if replica.damaged),
         in_sync=health.in_sync,
+        history=health.broker.history or _infer_history(health),
         report=health,
     )
+
+
+def _infer_history(health: Health) -> HistoryStatus | None:
+    """A node before 0.8 reports no progress. While all nodes run, it serves its replica only after the scrub."""
+    for replica in health.broker.replicas:
+        if (replica.node, replica.content) == (health.node, "messages"):
+            return HistoryStatus(served=replica.state != "unverified")
+    return None
 
 
 def fetch_node_health(

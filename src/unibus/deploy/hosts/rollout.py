@@ -2,8 +2,8 @@
 
 Stopped nodes are started first, each as soon as the previous node responds: starting a node is always safe, and a new
 cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, and each restart waits
-until all nodes are in sync. A problem that leaves the nodes in sync, such as a full quota, holds up the rollout only if
-the problem began with a node's restart.
+until all nodes are in sync and serve their replicas. Any other problem that leaves the nodes in sync, such as a full
+quota, holds up the rollout only if the problem began with a node's restart.
 
 A node is never stopped while the other nodes lack quorum, except to roll out a new secret or route CA. The restarted
 nodes then cannot talk to the remaining nodes. Once the restarted nodes form a majority, writes pause until those nodes
@@ -81,7 +81,7 @@ def next_action(
         crashed = [name for name in down if name in done]
         return Abort(f"{crashed[0]} has exited: {log_advice(cluster, crashed[0])}") if crashed else Start(down[0])
     health = {
-        name: replace(state, ok=True) if state.in_sync and not (name in done and name in was_healthy) else state
+        name: state if name in done and name in was_healthy else _excuse_old_problems(state)
         for name, state in health.items()
     }
     old_secret = [node.name for node in cluster.nodes if facts[node.name].started_at <= facts[node.name].rekeyed_at]
@@ -134,8 +134,13 @@ def _choose_restart(
     first = min(remaining, key=lambda name: name not in unhealthy)
     if not can_lose(cluster, [first], health) and not (new_secret and done):
         return Abort(f"the cluster lacks quorum without {first}: bring the other nodes up first, or {DOWNTIME_ADVICE}")
-    others = [name for name in unhealthy if name != first]
+    warming_up = [name for name, state in health.items() if state.is_warming_up]
+    others = [name for name in (*unhealthy, *warming_up) if name != first]
     return Wait(_describe_unhealthy(others[0], health)) if others else Restart(first)
+
+
+def _excuse_old_problems(state: HealthCheckResult) -> HealthCheckResult:
+    return replace(state, ok=True) if state.in_sync and not state.is_warming_up else state
 
 
 def _is_outdated(facts: HostFacts) -> bool:

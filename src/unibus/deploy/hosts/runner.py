@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from unibus._errors import UnreachableError
@@ -16,6 +16,32 @@ from unibus.deploy.hosts.health import HealthCheckResult, fetch_node_health
 from unibus.errors import ForbiddenError
 
 _POLL_INTERVAL = 1.0
+_PROGRESS_NOTE_INTERVAL = 10.0
+
+
+class HistoryProgress:
+    """Notices when a node comes closer to serving its replica. Repeating the same work is not progress."""
+
+    def __init__(self) -> None:
+        self._most_done: dict[tuple[str, str], int] = {}  # by node and stage
+        self._advanced: dict[str, str] = {}
+
+    def record(self, health: Mapping[str, HealthCheckResult]) -> None:
+        """Compare the nodes' reports with their earlier reports."""
+        for name, state in health.items():
+            history = state.history
+            if history and history.stage and history.done > self._most_done.get((name, history.stage), 0):
+                self._most_done[name, history.stage] = history.done
+                self._advanced[name] = history.progress
+
+    def take_advances(self) -> str:
+        """Describe the progress that was recorded since the last call, or return "" if there was none."""
+        advanced, self._advanced = self._advanced, {}
+        return "; ".join(f"{name}: {progress}" for name, progress in advanced.items())
+
+    def reset(self) -> None:
+        """Forget all reports, because a node that restarts begins its stages again."""
+        self._most_done.clear()
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +55,7 @@ class ClusterRunner:
         apply: If False, steps are reported but not run.
         on_step: Called before each step, with its node, summary and command.
         on_note: Called with the reason for a wait.
-        timeout: Seconds to wait for each node.
+        timeout: Seconds to wait for a node that shows no progress.
     """
 
     base: Path
@@ -39,6 +65,7 @@ class ClusterRunner:
     on_step: Callable[[NodeSpec, str, list[str]], None]
     on_note: Callable[[str], None]
     timeout: int = 120
+    _progress: HistoryProgress = field(default_factory=HistoryProgress)
 
     def fetch_facts(self) -> dict[str, HostFacts]:
         """Collect the facts of all hosts."""
@@ -53,7 +80,9 @@ class ClusterRunner:
     def fetch_health(self) -> dict[str, HealthCheckResult]:
         """Fetch the health of all nodes."""
         ca_file = self.base / layout.CLIENT_CA.certificate
-        return {node.name: fetch_node_health(self.cluster, node, ca_file) for node in self.cluster.nodes}
+        health = {node.name: fetch_node_health(self.cluster, node, ca_file) for node in self.cluster.nodes}
+        self._progress.record(health)
+        return health
 
     def read_bootstrap_token(self) -> str:
         """Read the first node's bootstrap token, which only that node accepts."""
@@ -79,15 +108,22 @@ class ClusterRunner:
             raise UnreachableError(f"{error.message}; {rollout.log_advice(self.cluster, name)}") from error
 
     def wait(self, get_reason: Callable[[], str]) -> None:
-        """Poll until `get_reason` returns no reason to wait."""
+        """Poll until `get_reason` returns no reason to wait. The timeout starts again whenever a node advances."""
+        self._progress.reset()
         deadline = time.monotonic() + self.timeout
+        next_note = 0.0
         last_summary = ""
         while reason := get_reason():
+            if advances := self._progress.take_advances():
+                deadline = time.monotonic() + self.timeout
             if time.monotonic() > deadline:
                 raise UnreachableError(f"{reason}; gave up after {self.timeout} s: fix that, and repeat this command")
             if (summary := reason.partition(":")[0]) != last_summary:  # the details may change with every poll
                 last_summary = summary
                 self.on_note(f"waiting: {reason}")
+            if advances and time.monotonic() >= next_note:
+                next_note = time.monotonic() + _PROGRESS_NOTE_INTERVAL
+                self.on_note(advances)
             time.sleep(_POLL_INTERVAL)
 
     def roll(self, *, restart_all: bool = False, started: Sequence[str] = ()) -> bool:

@@ -12,6 +12,7 @@ from pydantic.json_schema import SkipJsonSchema
 
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.api.response import Response, UnknownValue
+from unibus.model.sizes import format_size
 
 AuthMode = Literal["off", "enforce", "unknown"]
 
@@ -109,6 +110,24 @@ class IndexStatus(Response):
     problem: Reason | None = Field(default=None, description="Why the indexes are not kept, so that reads can stall.")
 
 
+class HistoryStatus(Response):
+    """Whether a cluster's node serves old messages from its replica, and what the node is doing so that it can."""
+
+    served: bool = False
+    stage: Literal["copying", "loading", "verifying"] | UnknownValue | None = Field(
+        default=None, description="Null while the replica is served, and while the node cannot make progress."
+    )
+    done: int = Field(default=0, description="In frames for `verifying`, and otherwise in bytes.")
+    total: int = 0
+
+    @property
+    def progress(self) -> str:
+        """The stage and how far it has come, for display."""
+        if self.stage == "verifying":
+            return f"verifying, {self.done:,} of {self.total:,} frames"
+        return f"{self.stage}, {format_size(self.done)} of {format_size(self.total)}" if self.stage else ""
+
+
 class BrokerStatus(Response):
     """The state and settings that nats-server reports."""
 
@@ -134,6 +153,7 @@ class BrokerStatus(Response):
     indexes: IndexStatus | None = Field(
         default=None, description="Null for a small store, for an external nats-server, and before 0.7."
     )
+    history: HistoryStatus | None = Field(default=None, description="Null outside a cluster, and before 0.8.")
     data_loss: str | None = Field(default=None, description="Describes lost messages, if a loss was detected.")
     tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
     write_error: SkipJsonSchema[bool] = Field(default=False, exclude=True)

@@ -258,6 +258,7 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
     if nats_status is not None:
         fields["stored_bytes"], fields["max_bytes"] = session.message_storage()
         fields["replicas"] = session.scrubber.replicas
+        fields["history"] = session.scrubber.history
         fields["indexes"] = session.index_keeper.status() if session.index_keeper else None
         fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields

@@ -80,6 +80,7 @@ class ConsumerManager:
         identity: NodeIdentity | None,
         on_delivery_rejected: DeliveryRejectedHook,
         check_replica: Callable[[str | None], Awaitable[None]],
+        check_leader_loaded: Callable[[], Awaitable[None]],
         skip_ahead: Callable[[str, int, StreamState], Awaitable[int]],
         admit: Callable[[str, int], Awaitable[int]],
         can_find_last: Callable[[str], Awaitable[bool]],
@@ -91,6 +92,7 @@ class ConsumerManager:
         self._log = log
         self._on_delivery_rejected = on_delivery_rejected
         self._check_replica = check_replica
+        self._check_leader_loaded = check_leader_loaded
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._skip_ahead = skip_ahead
@@ -264,6 +266,9 @@ class ConsumerManager:
         state = await rooms_stream.fetch_state(self._conns)
         numbering = state.numbering
         after, response = await self._find_start(request, numbering, state.last)
+        wants_history = after < numbering.end(state.last)
+        if wants_history:
+            await self._check_leader_loaded()  # JetStream may place the consumer on the leader's replica
         start = await self._skip_ahead(delivery.room, numbering.sequence(after), state)
         start = await self._admit(delivery.room, start)
 
@@ -279,7 +284,7 @@ class ConsumerManager:
                 info = await self._create_consumer(delivery, after_sequence)
 
         # 3. Check the consumer's replica. Damage on disk cannot affect a reader who wants only new messages.
-        if after < numbering.end(state.last):
+        if wants_history:
             await self._check_replica(consumer_host(info))
 
         # 4. Check that access was not revoked meanwhile. The policy knows of a removal before `revoke` is called.

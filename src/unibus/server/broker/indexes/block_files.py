@@ -37,14 +37,31 @@ def list_blocks(directory: Path) -> dict[BlockId, int]:
 
 def read_first_sequence(directory: Path, block: BlockId) -> int:
     """Return the sequence of a block's first message, even a deleted one. Return 0 if the block has no message."""
+    return _find_first_sequence(directory, block) or 0
+
+
+def has_blank_block(directory: Path) -> bool:
+    """Return whether a block other than the newest is empty, or is damaged before its first message.
+
+    No request can select such a block, so nats-server does not load it, and keeps counting its messages.
+    """
+    older_blocks = sorted(list_blocks(directory))[:-1]
+    return any(_find_first_sequence(directory, block) is None for block in older_blocks)
+
+
+def _find_first_sequence(directory: Path, block: BlockId) -> int | None:
+    """Return 0 if the block was deleted or has only tombstones, and None if it is blank."""
     with contextlib.suppress(FileNotFoundError), (directory / f"{block.number}.blk").open("rb") as file:
+        end = 0
         while len(header := file.read(_RECORD_HEADER.size)) == _RECORD_HEADER.size:
             length, sequence = _RECORD_HEADER.unpack(header)
             length &= ~_HAS_HEADERS
             sequence &= ~_ERASED
-            if length < _MIN_RECORD_BYTES:  # the block is damaged
-                break
+            if length < _MIN_RECORD_BYTES:
+                return None
             if sequence and not sequence & _TOMBSTONE:  # a tombstone names a message of an earlier block
                 return int(sequence)
-            file.seek(length - _RECORD_HEADER.size, os.SEEK_CUR)
+            end = file.seek(length - _RECORD_HEADER.size, os.SEEK_CUR)
+        if not end or end != os.fstat(file.fileno()).st_size:
+            return None
     return 0

@@ -4,7 +4,8 @@ With a block's index, a read of one room skips that block. Without the index, th
 send meanwhile. A direct get for a subject that does not exist loads or renews the index of exactly one block, and a
 waiting write passes between any two such requests.
 
-The keeper only saves time. Nothing that it knows decides which frames are delivered or deleted.
+In a cluster, the keeper also matters for safety. nats-server notices a cut block only when it loads that block, so a
+replica's count of frames is trusted only once the keeper has loaded every block.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from unibus.model.api.health import IndexStatus
 from unibus.model.sizes import format_size
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.indexes.block_files import list_blocks, read_first_sequence
+from unibus.server.broker.indexes.block_files import has_blank_block, list_blocks, read_first_sequence
 from unibus.server.broker.indexes.block_table import Block, BlockTable, estimate_memory
 from unibus.server.broker.process import memory
 from unibus.server.broker.settings.cluster import DIRECT_GET
@@ -74,9 +75,14 @@ class IndexKeeper:
         """When more than `MAX_UNLOADED_BYTES` became unloaded, in monotonic seconds. None if less is unloaded."""
 
     @property
+    def is_needed(self) -> bool:
+        """Whether the store is large enough for its indexes to be kept."""
+        return self.total_bytes > MIN_STORE_BYTES
+
+    @property
     def problem(self) -> str:
         """Why the indexes are not kept, or "" if they are."""
-        if self.total_bytes <= MIN_STORE_BYTES:
+        if not self.is_needed:
             return ""
         if self._estimated_memory > self._memory_limit:
             return (
@@ -94,7 +100,7 @@ class IndexKeeper:
 
     def status(self) -> IndexStatus | None:
         """Return the progress for `/healthz`, or None if the store needs no indexes."""
-        if self.total_bytes <= MIN_STORE_BYTES:
+        if not self.is_needed:
             return None
         return IndexStatus(
             loading=self.is_loading,
@@ -110,6 +116,13 @@ class IndexKeeper:
     def find_loaded_start(self) -> int | None:
         """Return a sequence from which nothing is unloaded, or None if the loading has only just begun."""
         return self._table.find_loaded_start()
+
+    async def has_blank_block(self) -> bool:
+        """Return whether a block cannot be loaded, because its file is empty, unreadable or damaged at its start."""
+        try:
+            return await asyncio.to_thread(has_blank_block, self._directory)
+        except OSError:
+            return True
 
     def hurry(self) -> None:
         """Load without pauses for the next few seconds, because a reader is waiting."""
@@ -143,7 +156,7 @@ class IndexKeeper:
     async def _run_round(self) -> None:
         # 1. Decide whether to keep the indexes.
         await self._list_blocks()
-        if self.total_bytes <= MIN_STORE_BYTES or not await self._fits_in_memory():
+        if not self.is_needed or not await self._fits_in_memory():
             self._progress_at = time.monotonic()
             self._least_unloaded = math.inf
             return

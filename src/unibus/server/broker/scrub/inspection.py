@@ -4,7 +4,7 @@ nats-server verifies a message's checksum when it reads the message, silently sk
 in a truncated or missing file as deleted. All damage therefore shows up as sequences that a replica cannot deliver.
 
 To tell damage from retention, a peer is read only after it has applied every Raft entry that the inspected replica had
-applied. Deletions are Raft entries, so a message that the peer still delivers was not deleted on purpose.
+applied. Deletions are Raft entries, so a message that the peer still delivers or counts was not deleted on purpose.
 """
 
 import asyncio
@@ -12,23 +12,30 @@ import contextlib
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import nats.errors
 from nats.aio.msg import Msg
-from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo
+from nats.js.api import AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy
 from pydantic import BaseModel
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import resolve_future
 from unibus.crypto.encoding import dump_json
+from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.jsz import ReplicaState, fetch_jsz
 from unibus.server.broker.stream.raftz import RaftNode, fetch_raftz
 from unibus.server.broker.stream.rooms_stream import is_unfinished_import
 from unibus.server.broker.system_connections import SystemConnections
 
+LARGE_REPLICA_BYTES = 64 << 20
+"""Above this size, the counts of the messages replicas are compared, because reading the replicas takes long."""
 _BATCH_SIZE = 256
+_MIN_SKIPPED_MESSAGES = 10_000
+"""A peer's messages between two gaps are skipped only if reading them would take longer than a new consumer."""
+_COUNT_ATTEMPTS = 10
 _INFO_TIMEOUT = 2.0
 _READ_TIMEOUT = 10.0
 _CATCH_UP_TIMEOUT = 5.0
@@ -51,12 +58,14 @@ class SequenceSet:
         index, bit = divmod(sequence, _CHUNK_BITS)
         self.chunks[index] |= 1 << bit
 
-    def count_missing_from(self, other: "SequenceSet") -> int:
-        """Count the sequences that are in this set and not in `other`."""
-        return sum((bits & ~other.chunks.get(index, 0)).bit_count() for index, bits in self.chunks.items())
-
-    def __len__(self) -> int:
-        return sum(bits.bit_count() for bits in self.chunks.values())
+    def find_gap(self, start: int) -> int:
+        """Return the lowest sequence from `start` on that is not in the set."""
+        index, bit = divmod(start, _CHUNK_BITS)
+        while (bits := self.chunks.get(index, 0) >> bit) == (1 << (_CHUNK_BITS - bit)) - 1:
+            index += 1
+            bit = 0
+        lowest_zero = (~bits & (bits + 1)).bit_length() - 1
+        return index * _CHUNK_BITS + bit + lowest_zero
 
 
 class _Follower(BaseModel):
@@ -82,6 +91,8 @@ class StreamPlacement(BaseModel):
     """A stream's placement, from STREAM.INFO. nats-py's `StreamInfo` omits membership changes in progress."""
 
     config: _StreamConfig
+    state: ReplicaState
+    """The counters of the leader's replica."""
     cluster: RaftGroup = RaftGroup()
 
     @property
@@ -93,6 +104,11 @@ class StreamPlacement(BaseModel):
     def members(self) -> list[str]:
         """The nodes that hold a replica, leader first."""
         return [self.cluster.leader, *(follower.name for follower in self.cluster.replicas)]
+
+    @property
+    def offline(self) -> set[str]:
+        """The followers that the leader cannot reach."""
+        return {follower.name for follower in self.cluster.replicas if follower.offline}
 
     @property
     def under_replicated(self) -> bool:
@@ -124,6 +140,33 @@ class Inspection:
         return "it could not be compared with every replica" if self.unreachable else ""
 
 
+class CountComparison(NamedTuple):
+    """How one replica's count of messages compares with its peers' counts.
+
+    Attributes:
+        shortfall: How many messages the fullest peer counts beyond the replica.
+        equal: The peers that count as many messages.
+        unreachable: The peers whose count could not be compared.
+    """
+
+    shortfall: int
+    equal: set[str]
+    unreachable: set[str]
+
+
+class _Scan(NamedTuple):
+    """The sequences that a replica delivered.
+
+    Attributes:
+        lost: A lower bound on the messages that nats-server counts but cannot read.
+        is_exact: No message was deleted meanwhile. A deletion behind the scan conceals one unreadable message.
+    """
+
+    readable: SequenceSet
+    lost: int
+    is_exact: bool
+
+
 async def describe(conns: SystemConnections, name: str, local_node: str) -> StreamPlacement | None:
     """Return a stream's placement, or None if it does not exist.
 
@@ -144,38 +187,84 @@ async def describe(conns: SystemConnections, name: str, local_node: str) -> Stre
     return stream
 
 
-async def inspect(conns: SystemConnections, stream: StreamPlacement, node: str) -> Inspection:
-    """Check every message in the replica of `stream` on `node`.
+async def compare_counts(conns: SystemConnections, stream: StreamPlacement, node: str) -> CountComparison:
+    """Compare how many messages the replica of `stream` on `node` counts with each peer's count.
+
+    nats-server counts a damaged block as whole until it has loaded that block, and always counts a message that has a
+    bad checksum.
+    """
+    replica = _Replica(conns, stream, node)
+    peers = set(stream.members) - {node}
+    surpluses = {}
+    for name in peers - stream.offline:
+        with contextlib.suppress(BrokerUnavailableError):
+            surpluses[name] = await replica.count_surplus_of(_Replica(conns, stream, name))
+    return CountComparison(
+        shortfall=max([0, *surpluses.values()]),
+        equal={name for name, surplus in surpluses.items() if surplus == 0},
+        unreachable=peers - surpluses.keys(),
+    )
+
+
+async def inspect(
+    conns: SystemConnections, stream: StreamPlacement, node: str, on_read: Callable[[int], None] = lambda _: None
+) -> Inspection:
+    """Check every message in the replica of `stream` on `node`. `on_read` gets the size of each batch that is read.
 
     Raises:
         BrokerUnavailableError: The result would be inconclusive, for example because the replica is catching up.
     """
-    offline = {follower.name for follower in stream.cluster.replicas if follower.offline}
-    replica = _Replica(conns, stream, node)
-    end = (await replica.fetch_counters()).last_seq
+    result = await _find_loss(_Replica(conns, stream, node, on_read))
+    if result.lost and stream.cluster.desired is not None:
+        raise BrokerUnavailableError(f"{stream.name} is being copied between servers")
+    return result
+
+
+async def _find_loss(replica: "_Replica") -> Inspection:
+    conns = replica.conns
+    stream = replica.stream
+    node = replica.node
+    counters = await replica.fetch_counters()
+    is_large = stream.name == STREAM and max(counters.bytes, stream.state.bytes) > LARGE_REPLICA_BYTES
+
+    # 1. In a large store, a short count proves a loss long before a scan would.
+    if is_large and (counts := await compare_counts(conns, stream, node)).shortfall:
+        return Inspection(counts.shortfall, tuple(sorted(counts.unreachable)))
+
+    # 2. Find where the stream ends, and read the replica.
+    end = counters.last_seq
     peers = []
-    for name in set(stream.members) - offline - {node}:
+    for name in set(stream.members) - stream.offline - {node}:
         with contextlib.suppress(BrokerUnavailableError):
-            peer = _Replica(conns, stream, name)
+            peer = _Replica(conns, stream, name, replica.on_read)
             await peer.catch_up_with(replica)  # a lagging peer would understate where the stream ends
             last = (await peer.fetch_counters()).last_seq
             await replica.catch_up_with(peer)
             peers.append(peer)
             end = max(end, last)
-    readable, lost = await replica.scan(end)
-    compared = set()
+    not_compared = BrokerUnavailableError(f"{stream.name} on {node} cannot be compared with another replica yet")
+    if stream.cluster.replicas and not peers:
+        raise not_compared
+    readable, lost, is_exact = await replica.scan()
+
+    # 3. Look for the missing sequences in the peers. A peer with an equal count cannot have any of them, unless this
+    # replica counts a message that it cannot read. If the scan has not ruled that out, one such peer is read.
+    equal = (await compare_counts(conns, stream, node)).equal if is_large else set()
+    compared = set[str]()
     for peer in peers:
         with contextlib.suppress(BrokerUnavailableError):
-            if len(readable) < end:  # without gaps there is nothing a peer could add
+            if peer.node not in equal or not (is_exact or compared & equal):
                 await peer.catch_up_with(replica)
-                expected, _ = await peer.scan(end)
-                lost = max(lost, expected.count_missing_from(readable))
+                lost = max(lost, await peer.count_missing_from(readable, end))
             compared.add(peer.node)
     if stream.cluster.replicas and not compared:
-        raise BrokerUnavailableError(f"{stream.name} on {node} cannot be compared with another replica yet")
-    if lost and stream.cluster.desired is not None:
-        raise BrokerUnavailableError(f"{stream.name} is being copied between servers")
+        raise not_compared
     return Inspection(lost, tuple(sorted(set(stream.members) - compared - {node})))
+
+
+def _has_ttl(message: Msg) -> bool:
+    """Each node expires messages by its own clock, so replicas may disagree about messages with a TTL."""
+    return "Nats-TTL" in (message.headers or {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +272,7 @@ class _Replica:
     conns: SystemConnections
     stream: StreamPlacement
     node: str
+    on_read: Callable[[int], None] = lambda _: None
 
     def _unavailable(self, problem: str) -> BrokerUnavailableError:
         return BrokerUnavailableError(f"{self.stream.name} on {self.node} {problem}")
@@ -208,31 +298,78 @@ class _Replica:
         except TimeoutError as error:
             raise self._unavailable("is catching up") from error
 
-    async def scan(self, end: int) -> tuple[SequenceSet, int]:
-        """Return the readable sequences up to `end`, and how many messages nats-server counts but cannot read."""
+    async def count_surplus_of(self, peer: "_Replica") -> int:
+        """Return how many more messages `peer` counts than this replica. The result is negative if it counts fewer."""
+        # After a start, a replica can be ahead of the Raft index that it reports.
+        await self.catch_up_with(_Replica(self.conns, self.stream, self.stream.cluster.leader))
+        for _ in range(_COUNT_ATTEMPTS):
+            # Without damage, each of these three states includes every write and deletion of the previous state.
+            before = await self.fetch_counters()
+            await peer.catch_up_with(self)
+            theirs = await peer.fetch_counters()
+            await self.catch_up_with(peer)
+            after = await self.fetch_counters()
+            if theirs.last_seq < before.last_seq:
+                return theirs.last_seq - before.last_seq
+            if theirs.last_seq > after.last_seq:
+                return theirs.last_seq - after.last_seq
+            if before.deleted == after.deleted:
+                return after.deleted - theirs.deleted
+        raise self._unavailable("cannot be counted while messages are being deleted")
+
+    async def scan(self) -> _Scan:
+        """Read the whole replica."""
         readable = SequenceSet()
         delivered = 0
+
+        def record(sequence: int, _message: Msg) -> bool:
+            nonlocal delivered
+            delivered += 1
+            readable.add(sequence)
+            return True
+
         before = await self.fetch_counters()
-        if not before.messages:
-            return readable, 0
-        async with self._consumer() as consumer:
-            done = False
-            while not done:
-                batch = await self._fetch(consumer)
-                done = not batch
+        if before.messages:
+            await self._read(1, before.last_seq, record)
+        deleted_meanwhile = (await self.fetch_counters()).deleted - before.deleted
+        return _Scan(readable, max(0, before.messages - deleted_meanwhile - delivered), is_exact=not deleted_meanwhile)
+
+    async def count_missing_from(self, readable: SequenceSet, end: int) -> int:
+        """Count this replica's messages up to `end` that are not in `readable`. This reads only around the gaps."""
+        missing = 0
+        gap = readable.find_gap(1)
+
+        def compare(sequence: int, message: Msg) -> bool:
+            nonlocal missing, gap
+            if sequence >= gap:
+                if readable.find_gap(sequence) == sequence and not _has_ttl(message):
+                    missing += 1
+                gap = readable.find_gap(sequence + 1)
+            return gap <= end and gap - sequence < _MIN_SKIPPED_MESSAGES
+
+        while gap <= end:
+            if await self._read(gap, end, compare):
+                break
+        return missing
+
+    async def _read(self, start: int, end: int, visit: Callable[[int, Msg], bool]) -> bool:
+        """Pass the messages from `start` to `end` to `visit` while it returns True. Return whether all were passed."""
+        delivered = 0
+        async with self._consumer(start) as consumer:
+            while batch := await self._fetch(consumer):
+                self.on_read(len(batch))
                 for message in batch:
                     sequence = message.metadata.sequence
-                    done = sequence.stream >= before.last_seq
-                    if sequence.stream > before.last_seq:
-                        break
+                    if sequence.stream > end:
+                        return True
                     delivered += 1
                     if sequence.consumer != delivered:
                         raise self._unavailable("dropped a delivery during the scrub")
-                    # Each node expires messages by its own clock, so replicas may disagree about messages with a TTL.
-                    if sequence.stream <= end and "Nats-TTL" not in (message.headers or {}):
-                        readable.add(sequence.stream)
-        deleted_meanwhile = (await self.fetch_counters()).deleted - before.deleted
-        return readable, max(0, before.messages - deleted_meanwhile - delivered)
+                    if not visit(sequence.stream, message):
+                        return False
+                    if sequence.stream == end:
+                        return True
+        return True
 
     async def _fetch(self, consumer: str) -> list[Msg]:
         retry_until = time.monotonic() + _READ_TIMEOUT
@@ -274,7 +411,7 @@ class _Replica:
                 await inbox.unsubscribe()
 
     @contextlib.asynccontextmanager
-    async def _consumer(self) -> AsyncIterator[str]:
+    async def _consumer(self, start: int) -> AsyncIterator[str]:
         """Create a consumer on this replica. JetStream picks a replica at random, so this may take several attempts."""
         js = self.conns.js
         stream = self.stream.name
@@ -282,6 +419,8 @@ class _Replica:
             name = f"scrub-{secrets.token_hex(6)}"
             config = ConsumerConfig(
                 name=name,
+                deliver_policy=DeliverPolicy.BY_START_SEQUENCE,
+                opt_start_seq=start,
                 ack_policy=AckPolicy.NONE,
                 headers_only=True,
                 mem_storage=True,

@@ -7,13 +7,16 @@ A replica becomes intact only by comparison with every other replica. So that th
 unverified messages replica is read if it matches the reachable replicas and there is evidence that they are not all
 damaged alike. Either a matching replica is readable already, or the unverified replica has not shrunk since its node's
 last checkpoint.
+
+Reading a large replica takes many minutes. Such a replica matches its peers as soon as the keeper has loaded every
+block, its count of frames equals a peer's, and no peer counts more. The scrub then runs in the background.
 """
 
 import asyncio
 import contextlib
 import random
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
 import nats.errors
 from nats.aio.msg import Msg
@@ -22,15 +25,25 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import wait_first
+from unibus.model.api.health import HistoryStatus
 from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
+from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.scrub import rebuild
-from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
+from unibus.server.broker.scrub.inspection import (
+    LARGE_REPLICA_BYTES,
+    Inspection,
+    StreamPlacement,
+    compare_counts,
+    describe,
+    inspect,
+)
 from unibus.server.broker.scrub.interval import choose_interval
 from unibus.server.broker.scrub.padding import PADDING_SUBJECTS, BlockPadder
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.system_connections import SystemConnections
@@ -53,7 +66,7 @@ class _Report(BaseModel):
     replicas: dict[str, ReplicaStatus]
     evacuating: bool = False
     matches_reachable: bool = False
-    """The messages replica is unverified only because a node is down, and may be read."""
+    """The messages replica is unverified only because a node is down or the scrub is not done, and may be read."""
 
     @property
     def readable(self) -> bool:
@@ -72,6 +85,7 @@ class Scrubber:
         peers: Returns the names of the other nodes that are up.
         stored_bytes: Returns the size of nats-server's store.
         loss_detector: Remembers across restarts whether the messages replica is suspect.
+        keeper: Loads the blocks of the messages replica. None for an external nats-server.
         log: Receives changes of status.
 
     Attributes:
@@ -89,6 +103,7 @@ class Scrubber:
         peers: Callable[[], Sequence[str]],
         stored_bytes: Callable[[], int],
         loss_detector: LossDetector,
+        keeper: IndexKeeper | None,
         log: FilteringBoundLogger,
     ) -> None:
         self._conns = conns
@@ -98,6 +113,7 @@ class Scrubber:
         self._peers = peers
         self._stored_bytes = stored_bytes
         self._loss_detector = loss_detector
+        self._keeper = keeper
         self._log = log
         self._local_report = _Report(replicas={name: _status(name, node, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
@@ -105,6 +121,9 @@ class Scrubber:
         self._padding_errors: dict[str, str] = {}
         self._rebuild_error = ""
         self._unfinished_since: float | None = None
+        self._awaits_peer = False
+        self._copying: HistoryStatus | None = None
+        self._verifying: HistoryStatus | None = None
         self._wake = asyncio.Event()
         self.padder = BlockPadder(conns, loss_detector if options.cluster is None else None)
         self.records_damaged = False
@@ -119,6 +138,32 @@ class Scrubber:
         ]
 
     @property
+    def history(self) -> HistoryStatus | None:
+        """Whether the local messages replica is served, or else the progress towards that. None outside a cluster."""
+        if self._cluster is None:
+            return None
+        if self._local_report.readable:
+            return HistoryStatus(served=True)
+        loading = None
+        if self._keeper is not None and self._is_loading:
+            total = self._keeper.total_bytes
+            loading = HistoryStatus(stage="loading", done=total - self._keeper.unloaded_bytes, total=total)
+        return self._verifying or self._copying or loading or HistoryStatus()
+
+    @property
+    def _is_withheld(self) -> bool:
+        return self._state(STREAM) == "unverified" and not self._local_report.readable
+
+    @property
+    def _is_large(self) -> bool:
+        return self._keeper is not None and self._keeper.is_needed
+
+    @property
+    def _is_loading(self) -> bool:
+        keeper = self._keeper
+        return keeper is not None and keeper.is_needed and keeper.unloaded_bytes > 0 and not keeper.problem
+
+    @property
     def problems(self) -> list[str]:
         """Reasons for `/healthz` to report this node as degraded."""
         problems = [str(status) for status in self.replicas if status.damaged]
@@ -127,9 +172,8 @@ class Scrubber:
             "free space, or restore a backup"
             for name, error in self._padding_errors.items()
         ]
-        messages = self._local_report.replicas.get(STREAM)
-        if self._cluster is not None and messages is not None and messages.state == "unverified":
-            problems.append(str(messages))
+        if self._cluster is not None and self._is_withheld:
+            problems.append(str(self._local_report.replicas[STREAM]))
         if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
             problems += [
                 f"cannot check the {CONTENTS[name]} for damage: {error}" for name, error in self._scrub_errors.items()
@@ -147,7 +191,10 @@ class Scrubber:
             await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._node), cb=self._on_status_request)
             await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._node), cb=self._on_scrub_request)
             await wait_first(
-                self._poll_peers(wait_active), self._watch_membership(wait_active), self._scrub_periodically()
+                self._poll_peers(wait_active),
+                self._watch_membership(wait_active),
+                self._serve_early(),
+                self._scrub_after_loading(),
             )
 
     async def check_readable(self, node: str | None = None) -> None:
@@ -169,6 +216,16 @@ class Scrubber:
             stream = await describe(self._conns, STREAM, self._node)
             if stream is not None and self._alternatives(stream, node):
                 raise BrokerUnavailableError(f"{status}; try again, and check that every node is running")
+
+    async def check_leader_loaded(self) -> None:
+        """Check that a reader of history cannot make the leader load a large store, which would stall every sender.
+
+        Raises:
+            BrokerUnavailableError: The leader does not serve its replica yet.
+        """
+        reports = (self._local_report, *self._peer_reports.values())
+        if self._is_large and not all(report.readable for report in reports):
+            await self.check_readable()
 
     async def verify(self) -> list[ReplicaStatus]:
         """Read every replica of the replicated streams now, and return those that are not confirmed intact.
@@ -243,6 +300,50 @@ class Scrubber:
                 await self._conns.core.publish(_SCRUB_SUBJECT.format(node))
         return result
 
+    async def _serve_early(self) -> None:
+        """Until cancelled, let readers use a large messages replica before its scrub, or else hand over the lead."""
+        while True:
+            await asyncio.sleep(_POLL_INTERVAL)
+            if self._is_large and not self._local_report.readable:
+                with contextlib.suppress(BrokerUnavailableError):  # the scrub reports why
+                    stream = await describe(self._conns, STREAM, self._node)
+                    if stream is not None and self._node in stream.members:
+                        await self._track_copying(stream)
+                        await self._serve_if_counts_match(stream)
+                        await self._hand_over_lead(stream)
+
+    async def _track_copying(self, stream: StreamPlacement) -> None:
+        replica = (await fetch_jsz(self._conns, self._node)).replicas.get(STREAM)
+        stored = replica.bytes if replica else 0
+        is_behind = stream.state.bytes - stored > LARGE_REPLICA_BYTES and self._state(STREAM) != "damaged"
+        self._copying = HistoryStatus(stage="copying", done=stored, total=stream.state.bytes) if is_behind else None
+
+    async def _serve_if_counts_match(self, stream: StreamPlacement) -> None:
+        keeper = self._keeper
+        if keeper is None or keeper.unloaded_bytes or keeper.problem or not self._is_withheld:
+            return
+        counts = await compare_counts(self._conns, stream, self._node)
+        if counts.shortfall or not counts.equal or await keeper.has_blank_block():
+            return
+        if counts.unreachable and not await self._is_vouched_for(counts.equal):
+            return
+        if self._loss_detector.replica_damaged:  # checked last, because the scrub may have found a loss meanwhile
+            return
+        self._loss_detector.replica_suspect = False
+        self._local_report.matches_reachable = True
+        self._set_state(STREAM, "unverified", "it is served, because it counts as many frames as its peers")
+
+    async def _hand_over_lead(self, stream: StreamPlacement) -> None:
+        """All readers of history need the leader's replica, so a node that withholds its replica must not lead."""
+        serving = [node for node, report in self._peer_reports.items() if STREAM in report.replicas and report.readable]
+        if stream.cluster.leader == self._node and serving and not self._local_report.readable:
+            await rebuild.transfer_leadership(self._conns, stream, serving[0])
+
+    async def _scrub_after_loading(self) -> None:
+        while self._is_loading:  # noqa: ASYNC110 - the scrub would only slow down the loading
+            await asyncio.sleep(_POLL_INTERVAL)
+        await self._scrub_periodically()
+
     async def _scrub_periodically(self) -> None:
         now = time.monotonic
         pending = set[str]()
@@ -251,6 +352,7 @@ class Scrubber:
             if self._wake.is_set() or now() >= next_scrub:
                 pending = set(CONTENTS)
                 next_scrub = now() + choose_interval(self._configured_interval, self._stored_bytes())
+                self._awaits_peer = False
                 self._wake.clear()
             pending = {name for name in CONTENTS if name in pending and not await self._scrub(name)}
             if await self._rebuild_if_damaged():
@@ -270,6 +372,8 @@ class Scrubber:
         self._scrub_errors.pop(name, None)
         try:
             stream = await describe(self._conns, name, self._node)
+            if stream is not None and name == STREAM and self._awaits_peer and stream.offline:
+                return False  # reading a large replica again would change nothing
             if stream is not None and self._node in stream.members:
                 return await self._scrub_replica(stream)
             if stream is not None and self._cluster is not None and stream.under_replicated:
@@ -295,7 +399,7 @@ class Scrubber:
         previous = self._state(stream.name)
         if previous == "rebuilding" and stream.cluster.desired is not None:
             return False
-        result = await inspect(self._conns, stream, self._node)
+        result = await self._inspect_local(stream)
         if result.lost:
             await self._contain_damage(stream)  # harmless, so it does not wait for a second reading
         else:
@@ -305,28 +409,54 @@ class Scrubber:
             self._set_state(name, "unverified")
             if name == STREAM:
                 self._loss_detector.replica_suspect = True
+                self._loss_detector.replica_damaged = True
                 self._local_report.matches_reachable = False
-            result = await inspect(self._conns, stream, self._node)
+            result = await self._inspect_local(stream)
         if name == RECORDS_STREAM and (result.lost or result.intact):
             self.records_damaged = bool(result.lost and stream.cluster.replicas)
         if result.lost:
             self._set_state(name, "damaged", str(result))
             await self._isolate(stream)
             return not stream.cluster.replicas and name not in self._padding_errors
-        if name == STREAM and (result.intact or await self._is_vouched_for(stream, result)):
-            self._loss_detector.replica_suspect = False
-            self._local_report.matches_reachable = True
+        if name == STREAM:
+            await self._serve_if_scrub_matches(stream, result)
         if result.intact:
             self._set_state(name, "intact")
         elif self._state(name) in {None, "unverified"}:  # an earlier verdict stands
             self._set_state(name, "unverified", str(result))
         return result.intact and stream.cluster.desired is None
 
-    async def _is_vouched_for(self, stream: StreamPlacement, result: Inspection) -> bool:
+    async def _inspect_local(self, stream: StreamPlacement) -> Inspection:
+        """Inspect a local replica, and keep the progress for `history`."""
+        done = 0
+
+        def on_read(frames: int) -> None:
+            nonlocal done
+            done += frames
+            if stream.name == STREAM:
+                self._verifying = HistoryStatus(stage="verifying", done=done, total=max(done, stream.state.messages))
+
+        try:
+            return await inspect(self._conns, stream, self._node, on_read)
+        finally:
+            self._verifying = None
+
+    async def _serve_if_scrub_matches(self, stream: StreamPlacement, result: Inspection) -> None:
+        """Act on a scrub of the messages replica that has found no loss."""
+        compared = set(stream.members) - {self._node, *result.unreachable}
+        if result.intact:
+            self._loss_detector.replica_damaged = False
+        if result.intact or (not self._loss_detector.replica_damaged and await self._is_vouched_for(compared)):
+            self._loss_detector.replica_suspect = False
+            self._local_report.matches_reachable = True
+        self._awaits_peer = self._is_large and self._local_report.readable and not result.intact
+
+    async def _is_vouched_for(self, compared: Collection[str]) -> bool:
         """Whether the local messages replica and the peers that it matches cannot have lost the same messages."""
+        if self._is_large and not self._local_report.readable:
+            await self._loss_detector.check_loaded_replica(self._conns, self._node)
         if not self._loss_detector.replica_suspect:
             return True
-        compared = set(stream.members) - {self._node, *result.unreachable}
         reports = [await self._fetch_report(node) for node in compared]
         return any(report is not None and STREAM in report.replicas and report.readable for report in reports)
 

@@ -174,11 +174,18 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     ingest_connections = IngestConnections(endpoint, context.keys, log)
     scope.on_close(ingest_connections.close)
 
+    index_keeper = await _start_index_keeper(context, scope, conns)
     scrubber = Scrubber(
-        conns, options, endpoint.name, monitor.peers, lambda: monitor.status.stored_bytes, context.loss_detector, log
+        conns,
+        options,
+        endpoint.name,
+        monitor.peers,
+        lambda: monitor.status.stored_bytes,
+        context.loss_detector,
+        index_keeper,
+        log,
     )
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
-    index_keeper = await _start_index_keeper(context, scope, conns)
     loading_gate = LoadingGate(conns, context.policy, index_keeper, refuses_readers=options.is_standalone)
     identity = NodeIdentity(options.node, status.server_id) if options.cluster is not None else None
     consumers = ConsumerManager(
@@ -189,6 +196,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         identity,
         context.hooks.on_delivery_rejected,
         scrubber.check_readable,
+        scrubber.check_leader_loaded,
         IdleReaders(conns, options, scrubber.check_readable, loading_gate).skip_ahead,
         loading_gate.admit,
         loading_gate.can_find_last,

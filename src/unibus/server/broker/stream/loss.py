@@ -43,6 +43,7 @@ class StreamCheckpoint(BaseModel):
         messages: The number of frames; None if unknown, such as while frames were being deleted on purpose.
         lost: A description of a known loss.
         suspect: Keeps `LossDetector.replica_suspect` across restarts.
+        damaged: Keeps `LossDetector.replica_damaged` across restarts.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
@@ -51,6 +52,7 @@ class StreamCheckpoint(BaseModel):
     messages: int | None = None
     lost: str | None = None
     suspect: bool = False
+    damaged: bool = False
 
 
 def next_checkpoint(checkpoint: StreamCheckpoint, state: StreamState) -> StreamCheckpoint:
@@ -114,6 +116,9 @@ class LossDetector:
         """The last surviving sequence, if the running nats-server has lost the end of the stream."""
         self.replica_suspect = False
         """Whether this node's replica may have lost frames. The scrubber clears the flag after comparing replicas."""
+        self.replica_damaged = False
+        """Whether a scrub has found a loss in this node's replica, and no later scrub has found the replica intact."""
+        self._deleted_at_start = 0
 
     @property
     def last_sequence(self) -> int:
@@ -193,13 +198,24 @@ class LossDetector:
         """
         try:
             checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
+            self.replica_damaged |= checkpoint.damaged
             replica = (await fetch_jsz(conns, server_name)).replicas.get(STREAM)
         except BrokerUnavailableError:
             self.replica_suspect = True
             return
         messages = replica.messages if replica else 0
         last = replica.last_seq if replica else 0
+        self._deleted_at_start = last - messages
         if checkpoint.suspect or _describe_loss(checkpoint, StreamState(messages, bytes=0, first=1, last=last)):
+            self.replica_suspect = True
+
+    async def check_loaded_replica(self, conns: SystemConnections, server_name: str) -> None:
+        """Set `replica_suspect` if this node's replica has lost frames since `check_replica`, or has purged some.
+
+        nats-server counts a cut block as whole until it loads that block, so `check_replica` cannot see such damage.
+        """
+        replica = (await fetch_jsz(conns, server_name)).replicas.get(STREAM)
+        if replica is None or replica.deleted > self._deleted_at_start:
             self.replica_suspect = True
 
     async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
@@ -266,7 +282,8 @@ class LossDetector:
 
     async def _save(self, checkpoint: StreamCheckpoint) -> None:
         unknown_fields = self._checkpoint.model_extra or {}
-        checkpoint = checkpoint.model_copy(update={**unknown_fields, "suspect": self.replica_suspect})
+        flags = {"suspect": self.replica_suspect, "damaged": self.replica_damaged}
+        checkpoint = checkpoint.model_copy(update={**unknown_fields, **flags})
         if time.monotonic() < self._uncounted_until:
             checkpoint = checkpoint.model_copy(update={"messages": None})
         if checkpoint == self._checkpoint and self._path.exists():

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.server.broker.indexes.block_files import list_blocks, read_first_sequence
+from unibus.server.broker.indexes.block_files import has_blank_block, list_blocks, read_first_sequence
 
 TOMBSTONE = 1 << 62
 ERASED = 1 << 63
@@ -34,6 +34,24 @@ def test_first_sequence(tmp_path: Path, content: bytes, expected: int) -> None:
     ((block, size),) = list_blocks(tmp_path).items()
     assert (block.number, size) == (12, len(content))
     assert read_first_sequence(tmp_path, block) == expected
+
+
+@pytest.mark.parametrize(
+    ("content", "is_blank"),
+    [
+        (record(7), False),
+        (record(2 | TOMBSTONE) * 2, False),
+        (b"", True),
+        (bytes(100), True),
+        (record(2 | TOMBSTONE) + record(3 | TOMBSTONE)[:20], True),
+        (record(2 | TOMBSTONE) + bytes(30) + record(9), True),
+    ],
+    ids=["message", "only tombstones", "empty", "zeros", "cut in its tombstones", "zeros before its first message"],
+)
+def test_blank_block(tmp_path: Path, content: bytes, is_blank: bool) -> None:
+    (tmp_path / "9.blk").write_bytes(content)
+    (tmp_path / "10.blk").touch()  # the newest block may be empty
+    assert has_blank_block(tmp_path) == is_blank
 
 
 def test_missing_replica_has_no_blocks(tmp_path: Path) -> None:

@@ -109,6 +109,8 @@ class LogHead(StrictModel):
     log: Annotated[str, Field(max_length=512)]
     sequence: Annotated[int, Field(ge=1, le=MAX_SIZE)]
     hash: Digest
+    floor: Count = Field(default=0, exclude_if=lambda floor: not floor)
+    """For a room, the last sequence that a restore must delete, because a purge passed it during the backup."""
 
 
 BackupPart = MessagesPart | BlobPart | RecordsPart

@@ -23,7 +23,7 @@ from unibus._util.permissions import find_directory_problem, inspect_access
 from unibus.errors import UpgradeRequiredError
 from unibus.model.records import DIRECTORY
 from unibus.model.subjects import STREAM
-from unibus.server.broker.retention.sender_purge import PURGE_FILE
+from unibus.server.broker.retention.marker_purge import PURGE_FILE
 from unibus.server.broker.stream.disk import disk_usage
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE

@@ -24,7 +24,10 @@ SETTLE_TIMEOUT = 30.0
 
 
 class BrokerCluster:
-    """Starts and stops the nodes. `nodes` holds the running ones by name."""
+    """Starts and stops the nodes. `nodes` holds the running ones by name.
+
+    `reads_floors` stands for what the daemons' heartbeats announce.
+    """
 
     def __init__(self, home: Path, stack: AsyncExitStack, *, replicas: int = 3) -> None:
         self._stack = stack
@@ -32,6 +35,7 @@ class BrokerCluster:
         self.policy = TablePolicy()
         self.route_ports = free_ports(len(NAMES))
         self.replicas = replicas
+        self.reads_floors = True
         self.authority = LocalCA(home / "pki", "routes")
         self.certificates = {name: self._certificate(name) for name in NAMES}
         self.nodes: dict[str, BrokerHarness] = {}
@@ -59,7 +63,7 @@ class BrokerCluster:
         data.mkdir(exist_ok=True)
         log = LogRecorder()
         options = BrokerOptions(data, port=0, node=name, cluster=self.options(name, secret))
-        broker = build_broker(options, self.policy, log.logger)
+        broker = build_broker(options, self.policy, log.logger, nodes_read_floors=lambda: self.reads_floors)
         await broker.start()
         self._stack.push_async_callback(broker.stop)
         self.nodes[name] = BrokerHarness(broker, self.policy, log)

@@ -25,7 +25,8 @@ from unibus.model import subjects
 from unibus.model.api.health import IndexStatus
 from unibus.server.broker.indexes import block_table, keeper, loading_gate
 from unibus.server.broker.indexes.block_table import INDEX_LIFETIME
-from unibus.server.broker.retention.sender_purge import PURGE_FILE, UnfinishedPurge
+from unibus.server.broker.retention.marker_purge import PURGE_FILE
+from unibus.server.broker.retention.sender_purge import UnfinishedPurge
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.stream import rooms_stream
 

@@ -8,7 +8,7 @@ Nonces are not included.
 import asyncio
 import shutil
 import threading
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -36,11 +36,12 @@ from unibus.model.backup import (
     read_line,
     write_line,
 )
+from unibus.model.records import ROOM_PREFIX
 from unibus.server.backup.archive import Manifest, damaged_part, stream_state
 from unibus.server.backup.verify import verify
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.interfaces import MessageExporter, VerifiableMessages
+from unibus.server.services.interfaces import MessageExporter, StreamState, VerifiableMessages
 from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 from unibus.server.store.damage import DamageTracker
@@ -328,20 +329,19 @@ async def write_snapshots(
     with (work_dir / MANIFEST).open("xb", READ_SIZE) as manifest:
         manifest.write(write_line(header))
         with catch_damage(on_damage, "database"):
-            async for part in _snapshot_parts(work_dir, messages, blobs, store, on_damage):
+            state = await messages.snapshot(work_dir / "stream.snapshot")
+            async for part in _snapshot_parts(work_dir, state, blobs, store, on_damage):
                 manifest.write(write_line(part))
                 size += archived_size(part.name, part.size)
-            await asyncio.to_thread(write_heads, work_dir / "store.sqlite3", manifest)
+            await asyncio.to_thread(write_heads, work_dir / "store.sqlite3", manifest, state.floors)
         length = manifest.tell()
     return size + archived_size(MANIFEST, length)
 
 
 async def _snapshot_parts(
-    work_dir: Path, messages: MessageExporter, blobs: AsyncIterable[BlobInfo], store: Store, on_damage: DamageHandler
+    work_dir: Path, state: StreamState, blobs: AsyncIterable[BlobInfo], store: Store, on_damage: DamageHandler
 ) -> AsyncGenerator[BackupPart, None]:
-    path = work_dir / "stream.snapshot"
-    state = await messages.snapshot(path)
-    size, checksum = await asyncio.to_thread(hash_file, path)
+    size, checksum = await asyncio.to_thread(hash_file, work_dir / "stream.snapshot")
     yield MessagesPart(
         size=size,
         sha256=checksum,
@@ -379,12 +379,14 @@ def hash_file(path: Path) -> tuple[int, str]:
         return file.tell(), checksum
 
 
-def write_heads(store: Path, manifest: BinaryIO) -> None:
-    """Append the log heads of a store snapshot to a manifest.
+def write_heads(store: Path, manifest: BinaryIO, floors: Mapping[str, int] | None = None) -> None:
+    """Append the log heads of a store snapshot to a manifest. `floors` has each room's floor, by the room's id.
 
     Raises:
         BackupInvalidError: The snapshot is unreadable.
     """
+    floors_by_log = {ROOM_PREFIX + room: floor for room, floor in (floors or {}).items()}
     with read_snapshot(store) as snapshot:
         for log, sequence, last in snapshot.heads():
-            manifest.write(write_line(LogHead(log=log, sequence=sequence, hash=b64u(digest(last)))))
+            head = LogHead(log=log, sequence=sequence, hash=b64u(digest(last)), floor=floors_by_log.get(log, 0))
+            manifest.write(write_line(head))

@@ -23,7 +23,7 @@ from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import ConstraintError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import BlobPart
-from unibus.model.records import DIRECTORY
+from unibus.model.records import DIRECTORY, ROOM_PREFIX
 from unibus.model.sizes import format_size
 from unibus.server.backup.archive import Manifest, stream_state
 from unibus.server.backup.contents import BusContents, ReadBlob
@@ -207,6 +207,8 @@ async def _import_messages(contents: BusContents, messages: MessageImporter, ent
     state = stream_state(part)
     if contents.backup is not None:  # the sequences of frames sent after the backup will be used again
         state = replace(state, numbering=state.numbering.with_discontinuity(state.last, entry.at))
+        floors = {head.log.removeprefix(ROOM_PREFIX): head.floor for head in contents.manifest.heads() if head.floor}
+        state = replace(state, floors=floors)
     imported = await messages.import_snapshot(contents.directory / part.name, state, entry.source)
     # Only a backup may lack frames, because retention keeps running while one is made.
     if contents.backup is None and imported != state:

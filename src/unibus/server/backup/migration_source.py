@@ -37,7 +37,7 @@ from unibus.server.backup.migration_marker import MigrationMarker, check_not_mig
 from unibus.server.backup.verify import verify
 from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_nats
-from unibus.server.broker.retention.sender_purge import PURGE_FILE
+from unibus.server.broker.retention.marker_purge import PURGE_FILE
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import (
     CONVERSION_MARKER_FILE,

@@ -109,7 +109,8 @@ def verify_records(
     expected_heads = iter(heads)
     for log, sequence, last in snapshot.heads():
         with catch_damage(on_damaged_log, "log", log):
-            if next(expected_heads, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
+            head = next(expected_heads, None)
+            if head is None or (head.log, head.sequence, head.hash) != (log, sequence, b64u(digest(last))):
                 raise BackupInvalidError(f"the head of the log {log!r} does not match the manifest")
             if log.startswith(ROOM_PREFIX):
                 if DIRECTORY not in verified.damaged_logs:

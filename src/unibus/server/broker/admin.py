@@ -1,6 +1,7 @@
 """Administrative operations on the message stream and the cluster, run against the current session."""
 
 import contextlib
+from dataclasses import replace
 from pathlib import Path
 
 from unibus._errors import NodeOutdatedError
@@ -12,8 +13,8 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import NatsSupervisor
-from unibus.server.broker.snapshots import snapshot, stream_import
-from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.snapshots import purged_frames, snapshot, stream_import
+from unibus.server.broker.stream import floors, rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable
@@ -45,8 +46,12 @@ class StreamAdmin:
         """Export the stream to the new file `path` and return its state."""
         session = self._supervisor.running()
         purger = session.retention.sender_purger
-        async with purger.paused() if purger else contextlib.nullcontext():
-            return await snapshot.save(session.conns, path)
+        if purger is not None and self._options.is_standalone:
+            async with purger.paused():
+                return await snapshot.save(session.conns, path)
+        rooms = (await floors.list_contents(session.conns)).rooms
+        state = await snapshot.save(session.conns, path)
+        return replace(state, floors=await purged_frames.find_floors(session.conns, rooms, state))
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica now and return those that are not confirmed intact."""

@@ -51,6 +51,7 @@ class Broker:
         monotonic: A monotonic clock, in seconds.
         peers: Confirms removals with the other nodes; None for a single node.
         reserve: Refuses frames when the disk is nearly full.
+        nodes_read_floors: Returns whether every registered node of the cluster hides the frames below a floor.
 
     Attributes:
         messages: Purges, exports and imports stored messages.
@@ -68,6 +69,7 @@ class Broker:
         monotonic: Callable[[], float] = time.monotonic,
         peers: PeerConfirmations | None = None,
         reserve: SpaceReserve | None = None,
+        nodes_read_floors: Callable[[], bool] = lambda: False,
     ) -> None:
         self.supervisor = supervisor
         self._options = options = supervisor.options
@@ -87,6 +89,7 @@ class Broker:
             monotonic=monotonic,
             peers=peers,
             reserve=reserve or SpaceReserve(),
+            nodes_read_floors=nodes_read_floors,
         )
         self.messages = StreamAdmin(supervisor)
         self.cluster = ClusterAdmin(supervisor)
@@ -216,14 +219,28 @@ class Broker:
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         """Apply a room's retention limits, and return whether work remains. A failure is only logged."""
         try:
-            session = self.supervisor.writable()
-            if session.loading_gate.delays_retention and not session.is_short_of_space():
+            if (session := await self._prepare_purge()) is None:
                 return False  # a later sweep applies the limits
-            await session.scrubber.check_readable()  # what is deleted depends on the leader's replica
             return await session.retention.apply(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
             self._log.warning("cannot apply room retention", room=room, reason=error.message)
             return False  # the next sweep retries
+
+    async def finish_purges(self) -> None:
+        """Finish the purges that a crash or an election has interrupted. A failure is only logged."""
+        try:
+            if (session := await self._prepare_purge()) is not None:
+                await session.retention.finish_purges()
+        except BrokerUnavailableError as error:
+            self._log.info("cannot check for an interrupted purge yet", reason=error.message)
+
+    async def _prepare_purge(self) -> NatsSession | None:
+        """Return the session, or None if purges should wait for the loading."""
+        session = self.supervisor.writable()
+        if session.loading_gate.delays_retention and not session.is_short_of_space():
+            return None
+        await session.scrubber.check_readable()  # what is deleted depends on the leader's replica
+        return session
 
     async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
         """Erase a deleted frame, and return True. After a failure, log it and return False to ask for a retry."""

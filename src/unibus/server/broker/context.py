@@ -55,3 +55,4 @@ class SessionContext:
     hooks: BrokerHooks
     peers: PeerConfirmations | None
     reserve: SpaceReserve
+    nodes_read_floors: Callable[[], bool]

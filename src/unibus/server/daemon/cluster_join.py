@@ -83,6 +83,7 @@ class PeerTracker:
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
             space=(space.free, space.reserve) if space else None,
             disk_size=space.size if space else None,
+            floors=True,
         )
         return heartbeat.encode()
 
@@ -99,6 +100,11 @@ class PeerTracker:
         nodes = self.kv.nodes() if self.kv is not None else {}
         now = max((heartbeat.timestamp for heartbeat in nodes.values() if heartbeat.received), default=time.time())
         return parse_heartbeats(nodes, now)
+
+    def nodes_read_floors(self) -> bool:
+        """Return whether every registered node, even a stopped one, has announced that it reads floors."""
+        states = self.node_states()
+        return self.joined and all(node.heartbeat is not None and node.heartbeat.floors for node in states)
 
     def live_nodes(self) -> list[str]:
         """Return the names of the nodes that may be serving, even if they are not known to be alive."""

@@ -42,6 +42,7 @@ class Heartbeat(BaseModel):
         receiving_from: The peers whose route to the node works, or None if the node cannot tell.
         space: The free and the reserved bytes of the node's fullest disk.
         disk_size: The size of the node's fullest disk, in bytes.
+        floors: Whether the node hides the frames below a floor from its readers.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -57,6 +58,7 @@ class Heartbeat(BaseModel):
     receiving_from: tuple[str, ...] | None = None
     space: tuple[int, int] | None = None
     disk_size: int | None = None
+    floors: bool = False
 
     def encode(self) -> bytes:
         """Serialize to JSON."""

@@ -148,6 +148,7 @@ def _create_broker(supervisor: NatsSupervisor, state: NodeState, metrics: Metric
         hooks=hooks,
         peers=peers,
         reserve=state.reserve,
+        nodes_read_floors=state.peers.nodes_read_floors,
     )
 
 

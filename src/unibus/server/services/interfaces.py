@@ -133,6 +133,9 @@ class BrokerEffects(Protocol):
             The names of the nodes that did not confirm the revocation, including nodes that seem to be down.
         """
 
+    async def finish_purges(self) -> None:
+        """Finish the interrupted purges of all rooms on a best-effort basis, even if their limits are gone."""
+
     async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> bool:
         """Delete a room's oldest messages on a best-effort basis. A later call deletes what this one could not.
 
@@ -160,6 +163,8 @@ class StreamState:
     numbering: Numbering = CONTINUOUS
     nats_server: str = field(default="", compare=False)
     """For a snapshot, the version of nats-server that wrote it, if known."""
+    floors: Mapping[str, int] | None = field(default=None, compare=False)
+    """For a snapshot, the last sequence of each room that a restore must delete. None restores every message."""
 
 
 class MessageUsage(NamedTuple):

@@ -100,6 +100,7 @@ async def enforce_retention(
             return
         if erasures is not None:
             await erasures.sweep()  # frames that other nodes have erased must not count towards a size limit
+        await effects.finish_purges()
         busy = {
             room async for room, policy in _policies(store) if await _apply_retention(effects, room, policy, failing)
         }

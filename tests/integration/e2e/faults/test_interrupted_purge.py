@@ -24,7 +24,7 @@ from unibus.client._queues.state import QueueState
 from unibus.client._queues.worker import MAX_READ_DELAY
 from unibus.model.subjects import STREAM
 from unibus.server.broker.retention import enforcer
-from unibus.server.broker.retention.sender_purge import PURGE_FILE
+from unibus.server.broker.retention.marker_purge import PURGE_FILE
 from unibus.server.store.jetstream import JetStream
 
 

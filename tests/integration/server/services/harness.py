@@ -52,6 +52,9 @@ class RecordingEffects:
         await self._record("retain", room, seconds, size)
         return False
 
+    async def finish_purges(self) -> None:
+        pass
+
     async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
         await self._record("erase", room, deletion.number)
         return True

@@ -74,6 +74,7 @@ class ClusterMonitor:
         self._polled_at = self._changed_at = time.monotonic()
         self._topology: dict[str, object] = {}
         self._disrupted_at = time.monotonic()
+        self._elected_at = time.monotonic()
         self._active = asyncio.Event()
         self._active.set()
         self.reason = "waiting for the cluster"
@@ -92,6 +93,10 @@ class ClusterMonitor:
             return False
         is_complete = len(self.peers) + 1 >= self.status.size
         return time.monotonic() - self._disrupted_at >= (STABLE_AFTER if is_complete else _STABLE_WITHOUT_A_NODE_AFTER)
+
+    def measure_leader_age(self) -> float:
+        """Return the seconds for which this node has seen the same leader of the cluster, or 0 without a leader."""
+        return time.monotonic() - self._elected_at if self._topology.get("leader") else 0.0
 
     def record_disruption(self) -> None:
         """Note that requests may have been lost."""
@@ -167,6 +172,8 @@ class ClusterMonitor:
 
     def _track_topology(self, **observed: object) -> None:
         topology = self._topology | observed
+        if topology.get("leader") != self._topology.get("leader"):
+            self._elected_at = time.monotonic()
         if topology != self._topology:
             self._topology = topology
             self.record_disruption()

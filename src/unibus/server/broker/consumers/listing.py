@@ -1,11 +1,12 @@
 """Lists consumers across the cluster, and deletes consumers on behalf of daemons that are down or unresponsive.
 
 In a cluster a consumer outlives the daemon that created it, and would keep delivering to a removed member. A live
-daemon's consumer is deleted only if its reader has lost access to the room.
+daemon's consumer is deleted only if its reader has lost access to the room, or is in the way of a purge.
 """
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 
@@ -143,6 +144,30 @@ async def list_revoked(conns: SystemConnections, revocations: Collection[Revoked
         return []
     consumers, _ = await list_consumers(conns)
     return select_revoked(consumers, revocations)
+
+
+async def count_lagging(conns: SystemConnections) -> int:
+    """Return the number of consumers, in all rooms, that have frames left to deliver."""
+    consumers, _ = await list_consumers(conns)
+    return sum(consumer.num_pending > 0 for consumer in consumers)
+
+
+async def delete_lagging(conns: SystemConnections, room: str, end: int) -> None:
+    """Close the deliveries, on all nodes, that are stalled or may still deliver frames of `room` up to `end`.
+
+    Raises:
+        BrokerUnavailableError: Such a delivery may still be open.
+    """
+    names = await list_consumer_names(conns)
+    consumers, _ = await list_consumers(conns)  # omits the consumers of a node that does not respond
+    now = time.time()
+    for consumer in consumers:
+        is_lagging = (
+            consumer.config.filter_subject == subjects.room_messages(room) and consumer.delivered.stream_seq < end
+        )
+        if not is_lagging and not is_stalled(consumer, now):
+            names.discard(consumer.name)
+    await delete_consumers(conns, [name for name in names if DELIVERY_TOKEN.fullmatch(name)])
 
 
 def is_stalled(consumer: ListedConsumer, now: float) -> bool:

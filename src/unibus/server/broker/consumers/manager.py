@@ -32,7 +32,7 @@ from unibus.server.broker.consumers.listing import consumer_host, is_stalled, li
 from unibus.server.broker.lost_replies import ReplyLostError
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
-from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream import floors, rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_first_after, find_last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
@@ -137,7 +137,7 @@ class ConsumerManager:
         await asyncio.gather(*(self._deleter.delete(delivery, revoked=True) for delivery in deliveries))
 
     async def hide_frames(self, room: str, end: int) -> None:
-        """Prepare a purge: deliver no more frames of `room` up to the sequence `end`.
+        """Prepare a standalone node's purge: deliver no more frames of `room` up to the sequence `end`.
 
         This closes the room's deliveries that have not passed `end`. It also closes the stalled deliveries of all
         rooms, because nats-server counts their backlog again after each purge. Their readers open new deliveries.
@@ -145,21 +145,18 @@ class ConsumerManager:
         Raises:
             BrokerUnavailableError: A reader may still receive those frames.
         """
-        self._hidden_until[room] = max(end, self.hidden_until(room))
+        self._hidden_until[room] = max(end, self._hidden_until.get(room, 0))
         for delivery in await self._find_deliveries_to_close(room, end):
             if delivery in self._registry:
                 self._registry.remove(delivery.token)
                 await self._deleter.delete(delivery, revoked=False)
         await self._deleter.finish_room(room)
 
-    def hidden_until(self, room: str) -> int:
-        """Return the last sequence of `room` that `hide_frames` has hidden, or 0."""
+    async def find_hidden_end(self, room: str) -> int:
+        """Return the last sequence of `room` that no reader may get because of a purge, or 0."""
+        if self._identity is not None:
+            return (await floors.fetch_floors(self._conns, room)).highest
         return self._hidden_until.get(room, 0)
-
-    async def count_lagging(self) -> int:
-        """Return the number of consumers, in all rooms, that have frames left to deliver."""
-        consumers, _ = await list_consumers(self._conns)
-        return sum(consumer.num_pending > 0 for consumer in consumers)
 
     async def _find_deliveries_to_close(self, room: str, end: int) -> list[registry.Delivery]:
         deliveries = list(self._registry)
@@ -274,8 +271,8 @@ class ConsumerManager:
 
         # 2. Create the consumer.
         async with self._deleter.creating(delivery):
+            after_sequence = max(start, await self.find_hidden_end(delivery.room))
             self._check_open(delivery)  # a consumer starts delivering at once
-            after_sequence = max(start, self.hidden_until(delivery.room))
             try:
                 info = await self._create_consumer(delivery, after_sequence)
             except ReplyLostError:
@@ -287,7 +284,11 @@ class ConsumerManager:
         if wants_history:
             await self._check_replica(consumer_host(info))
 
-        # 4. Check that access was not revoked meanwhile. The policy knows of a removal before `revoke` is called.
+        # 4. Check that no purge has begun meanwhile. Another node's purge could have missed the new consumer.
+        if await self.find_hidden_end(delivery.room) > after_sequence:
+            raise BrokerUnavailableError("the room's oldest messages are being deleted: try again")
+
+        # 5. Check that access was not revoked meanwhile. The policy knows of a removal before `revoke` is called.
         self._check_open(delivery)
         self._registry.set_host(delivery, consumer_host(info))
         if log_sequence := await self._authorize(delivery):

@@ -4,13 +4,13 @@ Purges are filtered by subject, so they never affect another room. A frame is pu
 that a scan has seen fill the limit. A lagging replica can therefore delay a purge, but never extend it.
 
 nats-server stores nothing during a purge, and needs seconds for a million frames. A purge is therefore made in steps.
-In a large store, an age limit is applied less often, and a standalone node purges one sender at a time.
+In a large store, an age limit is applied less often, and rooms are purged one sender at a time.
 """
 
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -21,7 +21,7 @@ import nats.errors
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.frames import FRAME_OVERHEAD
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.retention.sender_purge import SenderPurger
+from unibus.server.broker.retention.sender_purge import PURGE_TIMEOUT, SenderPurger
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import (
     MAX_OVERSHOOT,
@@ -39,8 +39,6 @@ SEGMENT_FRAMES = 1_000
 """Frames at which a segment is full. Each purge for size reads one segment again, to find the exact frame."""
 SEGMENT_BYTES = 16 << 20
 """Bytes at which a segment is full, even if it has fewer than `SEGMENT_FRAMES` frames."""
-PURGE_TIMEOUT = 60.0
-"""Seconds to wait for one purge request in a cluster, or from an external nats-server."""
 PURGE_STEP_FRAMES = 200_000
 PURGE_STEP_BYTES = 128 << 20
 """The estimated bytes that one step of a purge deletes, at most.
@@ -138,7 +136,7 @@ def is_purge_due(oldest_age: float, max_age: int, *, is_large_store: bool) -> bo
 class RetentionEnforcer:
     """Applies retention and caches room sizes for one session. Each purge runs inside `purging`.
 
-    Only a standalone node has a `sender_purger`.
+    An external nats-server has no `sender_purger`.
     """
 
     def __init__(
@@ -175,9 +173,6 @@ class RetentionEnforcer:
 
         self._latest_limits[room] = (max_age, max_bytes)
         async with self._locks.setdefault(room, asyncio.Lock()):
-            # If each room waited for a step of another room's purge, one sweep of all rooms could take hours.
-            if self.sender_purger is not None and not self.sender_purger.is_busy:
-                await self.sender_purger.finish()
             expired = 0 if max_age is None else await self._find_expired(room, max_age, now)
             if not await self._purge(room, expired, is_wanted):
                 return True
@@ -189,6 +184,11 @@ class RetentionEnforcer:
                 return await self._limit_size(room, max_bytes, expired, is_wanted)
             except (nats.errors.Error, TimeoutError, OSError) as error:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
+
+    async def finish_purges(self) -> None:
+        """Finish any interrupted purge, unless the sweep would have to wait for another purge or a snapshot."""
+        if self.sender_purger is not None and not self.sender_purger.is_busy:
+            await self.sender_purger.finish()
 
     async def _find_expired(self, room: str, max_age: int, now: float) -> int:
         """Return the last sequence to purge for its age, or 0 if no purge is due."""
@@ -205,6 +205,11 @@ class RetentionEnforcer:
 
     async def _is_large_store(self) -> bool:
         return (await rooms_stream.fetch_state(self._conns)).bytes >= LARGE_STORE_BYTES
+
+    async def _choose_purger(self) -> SenderPurger | None:
+        """Return the purger if rooms should be purged by sender, and None if they should be purged atomically."""
+        purger = self.sender_purger
+        return purger if purger is not None and purger.is_available and await self._is_large_store() else None
 
     async def _limit_size(self, room: str, max_bytes: int, expired: int, is_wanted: Callable[[], bool]) -> bool:
         usage = (await self._recount_erased(room)).after(expired)
@@ -244,9 +249,9 @@ class RetentionEnforcer:
     async def purge_room(self, room: str) -> int:
         """Delete all frames of a room and return their number. Other purges and snapshots can run between the steps."""
         end = (await rooms_stream.fetch_state(self._conns)).last
-        if self.sender_purger is not None and await self._is_large_store():
+        if purger := await self._choose_purger():
             steps = self._plan_steps(room, end, SENDER_STEP_FRAMES, SENDER_STEP_BYTES)
-            return sum([await self.sender_purger.purge(room, step_end) async for step_end in steps])
+            return sum([await purger.purge(room, step_end) async for step_end in steps])
         steps = self._plan_steps(room, end, PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
         return sum([await self._purge_atomically(room, step_end) async for step_end in steps])
 
@@ -255,13 +260,13 @@ class RetentionEnforcer:
         if not end:
             return True
         deadline = time.monotonic() + _PURGE_SECONDS
-        purger = self.sender_purger if await self._is_large_store() else None
+        purger = await self._choose_purger()
         step_size = (SENDER_STEP_FRAMES, SENDER_STEP_BYTES) if purger else (PURGE_STEP_FRAMES, PURGE_STEP_BYTES)
         async for step_end in self._plan_steps(room, end, *step_size):
             if purger is not None:
                 await purger.purge(room, step_end, is_wanted)
-            elif is_wanted():
-                await self._purge_atomically(room, step_end)
+            else:
+                await self._purge_atomically(room, step_end, is_wanted)
             if not is_wanted() or (step_end < end and time.monotonic() >= deadline):
                 return False
         return True
@@ -276,7 +281,10 @@ class RetentionEnforcer:
             step_end = min(end, first.sequence + min(max_frames, max_bytes // first.size))
             yield step_end
 
-    async def _purge_atomically(self, room: str, end: int) -> int:
-        js = self._conns.scan_js(PURGE_TIMEOUT)
-        async with self._purging():
-            return await js.purge(STREAM, room_messages(room), before=end + 1)
+    async def _purge_atomically(self, room: str, end: int, is_wanted: Callable[[], bool] = lambda: True) -> int:
+        # A snapshot is a live copy, so even an atomic purge could pass between a job and its result.
+        async with self.sender_purger.paused() if self.sender_purger else nullcontext():
+            if not is_wanted():
+                return 0
+            async with self._purging():
+                return await self._conns.scan_js(PURGE_TIMEOUT).purge(STREAM, room_messages(room), before=end + 1)

@@ -28,7 +28,8 @@ from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.retention.enforcer import RetentionEnforcer
-from unibus.server.broker.retention.sender_purge import SenderPurger
+from unibus.server.broker.retention.floor_purge import FloorPurger
+from unibus.server.broker.retention.marker_purge import MarkerPurger
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.cluster_reads import ClusterReads
 from unibus.server.broker.session.idle_readers import IdleReaders
@@ -129,7 +130,7 @@ class NatsSession:
             await self.members.wait_disconnected(DRAIN_TIMEOUT)
 
     async def _finish_purge(self) -> None:
-        """Leave no purge unfinished, for `migrate-to-kv` and for a failed upgrade that returns to 0.4 or earlier."""
+        """Leave no purge unfinished, for `migrate-to-kv` and for a return to a release that would not hide it."""
         purger = self.retention.sender_purger
         if purger is None or purger.unfinished is None:
             return
@@ -204,7 +205,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     )
     scope.on_close(consumers.close)
     await consumers.start()
-    retention = await _start_retention(context, conns, consumers)
+    retention = await _start_retention(context, monitor, consumers)
 
     members = MemberConnections(context, conns, status.server_id, consumers, scope.kill_nats)
     await members.watch(context.keys.ingest.public)
@@ -244,7 +245,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         members=members,
         connection_lister=connection_lister,
         consumers=consumers,
-        latest=LatestFrames(conns, consumers.hidden_until, scrubber.check_readable, loading_gate.admit_senders),
+        latest=LatestFrames(conns, consumers.find_hidden_end, scrubber.check_readable, loading_gate.admit_senders),
         ingest=ingest,
         ingest_connections=ingest_connections,
         retention=retention,
@@ -306,16 +307,18 @@ async def _start_index_keeper(
 
 
 async def _start_retention(
-    context: SessionContext, conns: SystemConnections, consumers: ConsumerManager
+    context: SessionContext, monitor: NatsMonitor, consumers: ConsumerManager
 ) -> RetentionEnforcer:
+    conns = monitor.conns
     purging = context.loss_detector.purging
-    if not context.options.is_standalone:
+    if (cluster := monitor.cluster) is not None:
+        floor_purger = FloorPurger(conns, purging, context.nodes_read_floors, cluster.measure_leader_age)
+        return RetentionEnforcer(conns, purging, floor_purger)
+    if context.options.external is not None:
         return RetentionEnforcer(conns, purging)
-    sender_purger = SenderPurger(
-        conns, context.options.data_dir, purging, consumers.hide_frames, consumers.count_lagging
-    )
-    await sender_purger.start()
-    return RetentionEnforcer(conns, purging, sender_purger)
+    marker_purger = MarkerPurger(conns, purging, context.options.data_dir, consumers.hide_frames)
+    await marker_purger.start()
+    return RetentionEnforcer(conns, purging, marker_purger)
 
 
 def _start_limits(context: SessionContext, scope: SessionScope, monitor: NatsMonitor) -> StreamLimits | None:

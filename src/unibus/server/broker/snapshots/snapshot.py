@@ -21,6 +21,7 @@ from unibus._machine.server_layout import RECOVERY_TIMEOUT
 from unibus.errors import UpgradeRequiredError
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.snapshots import purged_frames
 from unibus.server.broker.snapshots.snapshot_check import ARCHIVE_VERSION, SUBJECT_DELIMITER, check_snapshot
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections, parse_minor_version
@@ -86,7 +87,7 @@ async def load(
     """Create the stream from a snapshot and return its state. Its settings come from `options`, not the snapshot.
 
     `state` is the stream's state when `save` started. Only messages deleted since then may be missing. The new
-    stream listens on `subject`.
+    stream listens on `subject`. If `state` has `floors`, the frames below them are purged.
 
     Raises:
         BackupInvalidError: The snapshot is unreadable, contains anything besides messages, or does not match `state`.
@@ -129,7 +130,10 @@ async def load(
         counts = (await conns.js.list_subjects(STREAM, ">")).counts  # the listing omits some invalid subjects
         if sum(counts.values()) != actual.messages or SUBJECT_DELIMITER.search("".join(counts).encode()):
             raise BackupInvalidError("the message snapshot contains an invalid subject")
-    return actual
+    if state.floors is None:
+        return actual
+    await purged_frames.finish_purges(conns, state.floors)
+    return await current_state(conns) or actual
 
 
 def _check(path: Path, state: StreamState, nats_version: str) -> bool:

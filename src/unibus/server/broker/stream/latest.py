@@ -34,7 +34,7 @@ class LatestFrames:
 
     Args:
         conns: The daemon's connections to nats-server.
-        hidden_until: Returns a room's last sequence that no reader may get.
+        find_hidden_end: Returns a room's last sequence that no reader may get.
         check_leader: Raises if the stream leader's replica may be damaged.
         admit: Gets a room and senders, and returns the first senders whose lookups need not wait.
     """
@@ -42,12 +42,12 @@ class LatestFrames:
     def __init__(
         self,
         conns: SystemConnections,
-        hidden_until: Callable[[str], int],
+        find_hidden_end: Callable[[str], Awaitable[int]],
         check_leader: Callable[[], Awaitable[None]],
         admit: Callable[[str, Sequence[str]], Awaitable[Sequence[str]]],
     ) -> None:
         self._conns = conns
-        self._hidden_until = hidden_until
+        self._find_hidden_end = find_hidden_end
         self._check_leader = check_leader
         self._admit = admit
         self._user_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -68,8 +68,8 @@ class LatestFrames:
                 finally:
                     duration = time.monotonic() - started_at
                     self._resume_at = time.monotonic() + duration
-        hidden_until = numbering.number(self._hidden_until(room))  # a purge may have begun during the lookups
-        return [frame for frame in frames if frame and frame.number > hidden_until], len(frames)
+        hidden_end = numbering.number(await self._find_hidden_end(room))  # a purge may have begun during the lookups
+        return [frame for frame in frames if frame and frame.number > hidden_end], len(frames)
 
     async def _fill_page(self, room: str, senders: Sequence[str], numbering: Numbering) -> list[LatestFrame | None]:
         deadline = time.monotonic() + PAGE_SECONDS

@@ -17,7 +17,7 @@ from unibus.model import subjects
 from unibus.server.broker.consumers import listing
 from unibus.server.broker.retention import enforcer, sender_purge
 from unibus.server.broker.retention.enforcer import MAX_OVERDUE_SECONDS
-from unibus.server.broker.retention.sender_purge import PURGE_FILE
+from unibus.server.broker.retention.marker_purge import PURGE_FILE
 
 QUIET_ROOM = "c" * 26
 DAY = 86_400

@@ -1,0 +1,87 @@
+"""Records a cluster's purge by sender as a floor, which every node reads before and after it creates a consumer.
+
+The floor is stored first. A delivery that is opened later starts after the floor, and an earlier one is closed if it
+has not passed the floor. Any node can therefore finish any purge, and two nodes can work on the same purge.
+"""
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+
+from unibus._errors import BrokerUnavailableError
+from unibus.model.subjects import STREAM
+from unibus.server.broker.consumers.listing import delete_lagging
+from unibus.server.broker.retention.sender_purge import SenderPurger, UnfinishedPurge
+from unibus.server.broker.stream import floors, rooms_stream
+from unibus.server.broker.stream.frame_sizes import find_first_after
+from unibus.server.broker.system_connections import SystemConnections
+
+MIN_LEADER_AGE = 30.0
+"""Seconds after an election in which no purge by sender runs.
+
+A deposed leader keeps responding for up to 20 s. It could report an old floor to a reader, or omit a new consumer.
+"""
+
+
+class FloorPurger(SenderPurger):
+    """Purges by sender in a cluster.
+
+    Args:
+        conns: The daemon's connections to nats-server.
+        purging: Wraps each deletion, so that it does not count as a loss.
+        nodes_read_floors: Returns whether every registered node hides the frames below a floor.
+        meta_leader_age: Returns the seconds for which the node that lists the consumers has led the cluster.
+    """
+
+    def __init__(
+        self,
+        conns: SystemConnections,
+        purging: Callable[[], AbstractAsyncContextManager[None]],
+        nodes_read_floors: Callable[[], bool],
+        meta_leader_age: Callable[[], float],
+    ) -> None:
+        super().__init__(conns, purging)
+        self._nodes_read_floors = nodes_read_floors
+        self._meta_leader_age = meta_leader_age
+        self._finished: dict[str, int] = {}  # by room, a floor below which no frame is left
+        self._finished_at_sequence = 0
+
+    @property
+    def is_available(self) -> bool:
+        """Whether every node would hide the frames of an unfinished purge."""
+        return self._nodes_read_floors()
+
+    async def finish(self) -> None:
+        """Finish the purges that any node has begun."""
+        async with self._lock:
+            state = await rooms_stream.fetch_state(self._conns)
+            if state.last == self._finished_at_sequence:
+                return  # every new floor takes a sequence
+            self.unfinished = None
+            for room, floor in (await floors.list_contents(self._conns)).floors.items():
+                if self._finished.get(room) == floor:
+                    continue
+                first = await find_first_after(self._conns, room, 0)
+                if first is not None and first.sequence <= floor:
+                    self.unfinished = UnfinishedPurge(room=room, end=state.numbering.number(floor))
+                    await self._finish()
+                self._finished[room] = floor
+            self._finished_at_sequence = state.last
+
+    async def _record(self, purge: UnfinishedPurge, end: int) -> bool:
+        if (await floors.fetch_floors(self._conns, purge.room)).highest >= end:
+            return True
+        return await floors.store_floor(self._conns, purge.room, end)
+
+    async def _hide_frames(self, room: str, end: int) -> None:
+        stored = await floors.fetch_floors(self._conns, room)
+        if stored.highest < end or min(stored.leader_age, self._meta_leader_age()) < MIN_LEADER_AGE:
+            raise BrokerUnavailableError(f"the cluster has just elected a leader: try again in {MIN_LEADER_AGE:g} s")
+        await delete_lagging(self._conns, room, end)
+
+    async def _forget(self, purge: UnfinishedPurge) -> None:
+        """Delete the room's older floors. The highest stays, for the deliveries that are being opened."""
+        stored = await floors.fetch_floors(self._conns, purge.room)
+        for sequence in stored.sequences:
+            if sequence < stored.highest:
+                async with self._purging():
+                    await self._conns.scan_js().purge(STREAM, floors.floor_subject(purge.room, sequence))

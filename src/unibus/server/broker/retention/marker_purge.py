@@ -1,0 +1,73 @@
+"""Records a standalone node's purge by sender in a file, which is enough because no other daemon reads its stream.
+
+`migrate-to-kv` refuses a directory that has the file.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from unibus._errors import BrokerUnavailableError
+from unibus._util.files import replace
+from unibus.server.broker.retention.sender_purge import SenderPurger, UnfinishedPurge
+from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.system_connections import SystemConnections
+
+PURGE_FILE = "unfinished-purge"
+"""The file's name in the data directory."""
+
+
+class MarkerPurger(SenderPurger):
+    """Purges by sender on a standalone node.
+
+    Args:
+        conns: The daemon's connections to nats-server.
+        purging: Wraps each deletion, so that it does not count as a loss.
+        data_dir: The directory of `PURGE_FILE`.
+        hide_frames: Keeps all readers from a room's frames up to a sequence.
+    """
+
+    def __init__(
+        self,
+        conns: SystemConnections,
+        purging: Callable[[], AbstractAsyncContextManager[None]],
+        data_dir: Path,
+        hide_frames: Callable[[str, int], Awaitable[None]],
+    ) -> None:
+        super().__init__(conns, purging)
+        self._path = data_dir / PURGE_FILE
+        self._hide_from_readers = hide_frames
+
+    async def start(self) -> None:
+        """Hide the frames of a purge that was interrupted. Call this before the first login."""
+        try:
+            purge = UnfinishedPurge.model_validate_json(await asyncio.to_thread(self._path.read_bytes))
+        except FileNotFoundError:
+            return
+        except (OSError, ValidationError) as error:
+            raise BrokerUnavailableError(
+                f"{self._path} cannot be read: remove it, and start no queue worker in the node's first ten minutes"
+            ) from error
+        state = await rooms_stream.fetch_state(self._conns)
+        if purge.end > state.numbering.end(state.last):  # an operator has replaced the store
+            await self._forget(purge)
+        else:
+            self.unfinished = purge
+            await self._hide_frames(purge.room, state.numbering.sequence(purge.end))
+
+    async def _record(self, purge: UnfinishedPurge, _end: int) -> bool:
+        try:
+            await asyncio.to_thread(replace, self._path, purge.model_dump_json().encode())
+        except OSError:  # the disk may be full
+            return False
+        return True
+
+    async def _hide_frames(self, room: str, end: int) -> None:
+        await self._hide_from_readers(room, end)
+
+    async def _forget(self, _purge: UnfinishedPurge) -> None:
+        with suppress(OSError):  # repeating a finished purge is harmless
+            await asyncio.to_thread(self._path.unlink)

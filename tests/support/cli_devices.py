@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser, CommandResult
+from tests.support.cli import COMMAND_TIMEOUT, CliUser, CommandResult
 
 Process = subprocess.Popen[bytes]
 LINK = ("device", "link", "--created-by-me")
@@ -59,7 +59,7 @@ def on_terminal(user: CliUser, *arguments: str) -> Iterator[Terminal]:
     controller, terminal = pty.openpty()
     streams: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
     # In a new session, a hidden prompt cannot open the terminal that runs the tests.
-    command = [str(UNIBUS), *arguments]
+    command = [str(user.program), *arguments]
     with subprocess.Popen(command, cwd=user.home, env=user.environment, start_new_session=True, **streams) as process:
         os.close(terminal)
         try:

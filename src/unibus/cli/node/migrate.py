@@ -1,21 +1,33 @@
 """`unibus migrate-to-kv`: convert a stopped node to the KV store, or export it for a cluster."""
 
+import sys
 import time
+from collections.abc import Callable, Coroutine
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
 from unibus.cli.context import CliContext, OutputPath, data_dir_option, nats_server_option, pass_cli, run
-from unibus.cli.output import examples, sanitize
+from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.progress import progress_bar
+from unibus.errors import ConstraintError
 from unibus.model.sizes import format_size
+from unibus.model.store_limits import (
+    LARGE_CLUSTER_STORE_BYTES,
+    LARGE_INDEXED_STORE_BYTES,
+    LARGE_STORE_BYTES,
+    SHRINK_ADVICE,
+)
 
 if TYPE_CHECKING:
     from unibus.server.backup.migration_source import BusTotals
+
+T = TypeVar("T")
 
 
 @click.command(
@@ -61,6 +73,9 @@ def command(
 
     Records, keys, messages and blobs are verified and keep their positions. The SQLite file is kept, but no daemon will
     use it again. If interrupted, run the command again.
+
+    If the bus has more messages than its target should keep, the command warns before it copies anything. At a
+    terminal, it also asks whether to continue.
     """
     require_server_support()
     if export is None:
@@ -81,8 +96,11 @@ def _convert(cli: CliContext, data_dir: Path, nats_url: str | None, nats_server:
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())  # failures are raised instead
     ca = click.get_current_context().find_root().params["ca"]  # a profile's CA is for the bus, not for nats-server
     external = None if nats_url is None else parse_migration_url(nats_url, ca)
-    with progress_bar() as progress:
-        result = run(convert(data_dir, nats_url=external, nats_server=nats_server, progress=progress, dry_run=dry_run))
+    migrate = partial(convert, data_dir, nats_url=external, nats_server=nats_server, dry_run=dry_run)
+    if external is None:
+        result = _run_with_size_warning(migrate, "a single node", LARGE_INDEXED_STORE_BYTES)
+    else:
+        result = _run_with_size_warning(migrate, "an external nats-server", LARGE_STORE_BYTES)
     flags = "as before"
     if external is not None:
         flags = f"with --nats-url {external}" + (f" --nats-ca {shell_quote(external.ca)}" if external.ca else "")
@@ -104,10 +122,8 @@ def _convert(cli: CliContext, data_dir: Path, nats_url: str | None, nats_server:
 def _export(cli: CliContext, data_dir: Path, path: Path, nats_server: Path | None, *, dry_run: bool) -> None:
     from unibus.server.backup.migration_source import export_bus
 
-    with progress_bar() as progress:
-        totals, sha256 = run(
-            export_bus(data_dir, path, nats_server=nats_server, clock=time.time, progress=progress, dry_run=dry_run)
-        )
+    migrate = partial(export_bus, data_dir, path, nats_server=nats_server, clock=time.time, dry_run=dry_run)
+    totals, sha256 = _run_with_size_warning(migrate, "a cluster", LARGE_CLUSTER_STORE_BYTES)
     next_steps = [
         sanitize(f"{data_dir} is kept as a copy; a daemon will not start on it"),
         "copy the file to one node of an empty cluster, and start that node with:",
@@ -119,6 +135,27 @@ def _export(cli: CliContext, data_dir: Path, path: Path, nats_server: Path | Non
         *_format_totals(totals),
         *([] if dry_run else next_steps),
     )
+
+
+def _run_with_size_warning(migrate: Callable[..., Coroutine[Any, Any, T]], target: str, limit: int) -> T:
+    """Run a migration. If the messages exceed `limit` bytes, warn first, and ask at a terminal."""
+    from unibus.server.backup.migration_source import LargeStoreError
+
+    # The question comes between two runs, because waiting for the answer would block a running migration's event loop.
+    try:
+        with progress_bar() as progress:
+            return run(migrate(progress=progress, max_bytes=limit))
+    except LargeStoreError as error:
+        print_note(
+            f"warning: the bus stores {format_size(error.stored_bytes)} of messages, but {target} should keep at most "
+            f"{format_size(limit)} (docs/how-to/choose-a-machine.md)\n"
+            f"to shrink the store first, start the node; {SHRINK_ADVICE}; then wait until unibus health shows the "
+            "smaller size, and stop the node"
+        )
+    if sys.stdin.isatty() and not click.confirm("Continue anyway?", err=True):
+        raise ConstraintError("nothing was migrated: shrink the store, and run the command again")
+    with progress_bar() as progress:
+        return run(migrate(progress=progress, max_bytes=None))
 
 
 def _format_totals(totals: "BusTotals") -> list[str]:

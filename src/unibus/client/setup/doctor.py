@@ -35,11 +35,15 @@ from unibus.model.api.health import BriefHealth, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
 from unibus.model.sizes import format_size
+from unibus.model.store_limits import (
+    LARGE_CLUSTER_STORE_BYTES,
+    LARGE_INDEXED_STORE_BYTES,
+    LARGE_STORE_BYTES,
+    SHRINK_ADVICE,
+)
 
 CHECKS = ("client", "dns", "tls", "http", "clock", "identity", "recovery", "state", "nats", "websocket", "storage")
 TIMEOUT = 5.0
-LARGE_STORE_BYTES = 2 * 10**9  # a slow disk takes almost a minute to read this much
-LARGE_INDEXED_STORE_BYTES = 25 * 10**9  # for a single node that keeps its indexes: a fleet's week, with a margin
 _TRANSPORT_FIXES = {
     "nats": "open that port, or give the node its forwarded address with --nats-advertise",
     "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
@@ -175,16 +179,11 @@ def check_storage(health: Health) -> Check:
         limit = LARGE_INDEXED_STORE_BYTES
         risk = "which is more than was tested, and a restart or a backup can take hours"
     else:
-        limit = LARGE_STORE_BYTES
+        limit = LARGE_CLUSTER_STORE_BYTES if indexes else LARGE_STORE_BYTES
         risk = "so a crash, a purge or a read of old messages can stall every room"
     if stored_bytes <= limit:
         return Check("storage", "ok", detail)
-    return Check(
-        "storage",
-        "warn",
-        f"{detail}, {risk}; as an admin, find the largest room with unibus room list --all, and give that room a "
-        "shorter age limit (unibus room retention ROOM --age AGE) or a separate bus (docs/how-to/second-bus.md)",
-    )
+    return Check("storage", "warn", f"{detail}, {risk}; {SHRINK_ADVICE} or a separate bus (docs/how-to/second-bus.md)")
 
 
 async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusView, str]:

@@ -39,6 +39,7 @@ from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryNats, temporary_nats
 from unibus.server.broker.retention.sender_purge import PURGE_FILE
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.snapshots.snapshot import current_state
 from unibus.server.data_dir import (
     CONVERSION_MARKER_FILE,
     MESSAGES_DIR,
@@ -60,6 +61,14 @@ from unibus.server.store.kv.engine import KvStore
 NODE_NAME = "migrate-to-kv"
 READY_TIMEOUT = 60.0
 """Seconds to wait for a KV store's replica to catch up."""
+
+
+class LargeStoreError(Exception):
+    """The source has more messages than the caller allowed. Nothing was copied."""
+
+    def __init__(self, stored_bytes: int) -> None:
+        super().__init__(stored_bytes)
+        self.stored_bytes = stored_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +108,7 @@ async def export_bus(
     clock: Callable[[], float],
     progress: ProgressHandler,
     dry_run: bool = False,
+    max_bytes: int | None = None,
 ) -> tuple[BusTotals, str | None]:
     """Write a stopped node's bus to a new file for `--import`, and mark its directory. This can be repeated.
 
@@ -109,12 +119,14 @@ async def export_bus(
         clock: Returns Unix seconds.
         progress: Called as the export advances.
         dry_run: Only verify the bus.
+        max_bytes: The most bytes of messages to accept, or None for any size.
 
     Returns:
         The amount of data, and the file's hexadecimal SHA-256 unless this is a dry run.
 
     Raises:
         StartupError: The directory is in use or has no bus that can be migrated.
+        LargeStoreError: The messages exceed `max_bytes`.
         InvalidInputError: `path` exists or cannot be written.
         UnibusError: The data is unreadable or fails verification.
     """
@@ -125,7 +137,9 @@ async def export_bus(
         if (marker := read_marker(data_dir)) is not None and not marker.done:
             check_not_migrated(data_dir)
         check_embedded_messages(data_dir)
-        async with read_source(data_dir, nats_server=nats_server, clock=clock, progress=progress) as contents:
+        async with read_source(
+            data_dir, nats_server=nats_server, clock=clock, progress=progress, max_bytes=max_bytes
+        ) as contents:
             checksum = None if dry_run else await _export(contents, data_dir, path, progress)
             return count_totals(contents.manifest), checksum
 
@@ -228,9 +242,14 @@ async def read_source(
     nats_server: Path | None,
     clock: Callable[[], float],
     progress: ProgressHandler,
+    max_bytes: int | None,
     messages: MessageExporter | None = None,
 ) -> AsyncIterator[BusContents]:
-    """Snapshot and verify the bus in a locked directory. Pass `messages` if they are in an external nats-server."""
+    """Snapshot and verify the bus in a locked directory. Pass `messages` if they are in an external nats-server.
+
+    Raises:
+        LargeStoreError: The messages are in the directory, and exceed `max_bytes`.
+    """
     async with AsyncExitStack() as stack:
         work_dir = data_dir / MIGRATION_DIR
         work_dir.mkdir(mode=0o700)
@@ -242,8 +261,11 @@ async def read_source(
                 with translate_disk_errors(data_dir):
                     temporary = await stack.enter_async_context(temporary_nats(options, work_dir / "run"))
                     messages = temporary
+                state = await current_state(temporary.conns)
             except BrokerUnavailableError as error:
                 raise StorageUnavailableError(f"the messages in {data_dir} cannot be read: {error.message}") from error
+            if state is not None and max_bytes is not None and state.bytes > max_bytes:
+                raise LargeStoreError(state.bytes)
         damage = DamageTracker()
         if temporary is not None and _uses_kv(data_dir):
             store, blobs = await _open_kv(data_dir, temporary, stack, clock)

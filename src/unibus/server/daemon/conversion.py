@@ -70,7 +70,13 @@ class Conversion:
 
 
 async def convert(
-    path: Path, *, nats_url: NatsUrl | None, nats_server: Path | None, progress: ProgressHandler, dry_run: bool
+    path: Path,
+    *,
+    nats_url: NatsUrl | None,
+    nats_server: Path | None,
+    progress: ProgressHandler,
+    dry_run: bool,
+    max_bytes: int | None = None,
 ) -> Conversion:
     """Convert the data directory at `path`.
 
@@ -80,10 +86,12 @@ async def convert(
         nats_server: The binary to run, or None for the installed one.
         progress: Called as the conversion advances.
         dry_run: Only verify the source and check the target.
+        max_bytes: The most bytes of messages to move, or None for any size.
 
     Raises:
         StartupError: The directory cannot be converted, or the external nats-server cannot be used.
         ConstraintError: The target has other data or is too small.
+        LargeStoreError: The messages to move exceed `max_bytes`.
     """
     check_has_bus(path)
     destination = EMBEDDED if nats_url is None else str(nats_url)
@@ -108,7 +116,12 @@ async def convert(
                 messages = await _get_external_messages(path, node) if nats_url is not None else None
                 target = _import_target(node, name)
                 async with read_source(
-                    path, nats_server=nats_server, clock=time.time, progress=progress, messages=messages
+                    path,
+                    nats_server=nats_server,
+                    clock=time.time,
+                    progress=progress,
+                    max_bytes=max_bytes,
+                    messages=messages,
                 ) as contents:
                     totals = count_totals(contents.manifest)
                     stage = await check_import(contents, target, time.time())

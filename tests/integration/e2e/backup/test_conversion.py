@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 import shutil
+import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,6 +17,7 @@ import pytest
 from tests.support.broker.external import jetstream_config
 from tests.support.builders import identity
 from tests.support.cli import CliUser
+from tests.support.cli_devices import on_terminal
 from tests.support.clients import BusEndpoint
 from tests.support.migration import TIMEOUT, SourceBus, assert_migrated, export_for_import, populate_bus
 from tests.support.nats_server import nats_server
@@ -144,6 +146,48 @@ def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: Cl
     assert "was exported to /bus.export" in operator.run_error("migrate-to-kv")
 
 
+def with_limit(operator: CliUser, constant: str) -> CliUser:
+    """Return the operator with a `unibus` command in which one of the size limits is 100 bytes."""
+    program = (
+        f"#!{sys.executable}\n"
+        f"from unibus.model import store_limits; store_limits.{constant} = 100\n"
+        "from unibus.cli.start import command; command()\n"
+    )
+    return CliUser(operator.home, program=operator.write("small-unibus", program, 0o700))
+
+
+def test_export_above_the_cluster_limit_warns_and_asks(operator: CliUser, options: Options) -> None:
+    export = ("migrate-to-kv", "--export", "bus.export")
+    assert "warning" not in operator.run(*export, "--dry-run").err
+    operator = with_limit(operator, "LARGE_CLUSTER_STORE_BYTES")
+    before = sorted(options.data_dir.iterdir())
+
+    unattended = operator.run(*export, "--dry-run")
+    assert unattended.status == 0
+    assert "a cluster should keep at most 100 bytes" in unattended.err
+    assert "unibus room retention ROOM --age AGE" in unattended.err
+
+    with on_terminal(operator, *export) as terminal:
+        terminal.answer("Continue anyway?", "")
+        assert terminal.finish() == 1
+    assert "copying" not in terminal.screen
+    assert sorted(options.data_dir.iterdir()) == before
+    assert not (operator.home / "bus.export").exists()
+
+    with on_terminal(operator, *export) as terminal:
+        terminal.answer("Continue anyway?", "y")
+        assert terminal.finish() == 0
+    assert (operator.home / "bus.export").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("options")
+def test_conversion_above_the_limit_warns_and_continues_without_a_terminal(operator: CliUser) -> None:
+    result = with_limit(operator, "LARGE_INDEXED_STORE_BYTES").run("migrate-to-kv")
+    assert "a single node should keep at most 100 bytes" in result.err
+    assert (result.status, result.out.startswith("migrated bus")) == (0, True)
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_interrupted_conversion_then_migration_to_another_node(
@@ -192,6 +236,17 @@ async def test_too_small_external_server_is_rejected(operator: CliUser, options:
         error = await asyncio.to_thread(operator.run_error, "migrate-to-kv", "--nats-url", server.url)
     assert "raise its max_file_store" in error
     assert not (options.data_dir / "migrated").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("options")
+async def test_external_server_has_its_own_limit(operator: CliUser, tmp_path: Path) -> None:
+    config, home = await asyncio.to_thread(operator.run_ok, "nats-config"), tmp_path / "server"
+    operator = with_limit(operator, "LARGE_STORE_BYTES")
+    async with nats_server(home, f"{jetstream_config(home)}\n{config}") as server:
+        result = await asyncio.to_thread(operator.run, "migrate-to-kv", "--nats-url", server.url)
+    assert "an external nats-server should keep at most 100 bytes" in result.err
+    assert result.status == 0
 
 
 @pytest.mark.slow

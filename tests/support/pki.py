@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 HOUR = timedelta(hours=1)
+YEAR = timedelta(days=365)
 Key = EllipticCurvePrivateKey | RSAPrivateKey
 _OTHER_USES = (
     *("digital_signature", "content_commitment", "key_encipherment", "data_encipherment"),
@@ -24,15 +25,24 @@ LOOPBACK = x509.IPAddress(ip_address("127.0.0.1"))
 class LocalCA:
     """A certificate authority with its files in `home`. `ca` is the path of its certificate.
 
-    `omit_key_usage` leaves out the key usage extension, as `openssl req -x509` does.
+    `omit_key_usage` leaves out the key usage extension, as `openssl req -x509` does. `issuer` makes this CA an
+    intermediate one.
     """
 
-    def __init__(self, home: Path, name: str = "authority", *, omit_key_usage: bool = False) -> None:
+    def __init__(
+        self,
+        home: Path,
+        name: str = "authority",
+        *,
+        omit_key_usage: bool = False,
+        expires_in: timedelta = YEAR,
+        issuer: "LocalCA | None" = None,
+    ) -> None:
         home.mkdir(exist_ok=True)
         self.home, self.name = home, name
         self._key = generate_private_key(SECP256R1())
         self._subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-        self.certificate = self._self_sign(omit_key_usage=omit_key_usage)
+        self.certificate = (issuer or self).certify(self._subject, self._key, expires_in, omit_key_usage=omit_key_usage)
         self.ca = home / f"{name}.pem"
         self.ca.write_bytes(self.certificate.public_bytes(Encoding.PEM))
 
@@ -74,8 +84,12 @@ class LocalCA:
         """Issue a new CA certificate for the same key under another name."""
         self._subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         path = self.home / f"{name}-again.pem"
-        path.write_bytes(self._self_sign().public_bytes(Encoding.PEM))
+        path.write_bytes(self.certify(self._subject, self._key, YEAR).public_bytes(Encoding.PEM))
         return path
+
+    def renew(self, expires_in: timedelta = YEAR, issuer: "LocalCA | None" = None) -> bytes:
+        """Return another certificate for this CA's name and key, in PEM."""
+        return (issuer or self).certify(self._subject, self._key, expires_in).public_bytes(Encoding.PEM)
 
     def write_private_file(self, text: str) -> Path:
         path = self.home / "note"
@@ -83,8 +97,11 @@ class LocalCA:
         path.write_text(text)
         return path
 
-    def _self_sign(self, *, omit_key_usage: bool = False) -> x509.Certificate:
-        builder = self._builder(self._subject, self._key, timedelta(days=365), -24 * HOUR)
+    def certify(
+        self, subject: x509.Name, key: Key, expires_in: timedelta, *, omit_key_usage: bool = False
+    ) -> x509.Certificate:
+        """Issue a CA certificate."""
+        builder = self._builder(subject, key, expires_in, -24 * HOUR)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         if not omit_key_usage:
             usage = x509.KeyUsage(key_cert_sign=True, crl_sign=True, **dict.fromkeys(_OTHER_USES, False))

@@ -4,6 +4,7 @@ Time and randomness are passed in. Error messages never contain private key mate
 """
 
 import contextlib
+import math
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -136,6 +137,36 @@ def check_route_certificate(chain: bytes, authorities: bytes) -> None:
     raise InvalidInputError("the certificate is not signed by the route CA: specify the CA that issued it")
 
 
+def find_issuer_expiry(chain: bytes, authorities: bytes | None = None) -> float | None:
+    """Return the Unix time at which the leaf of `chain` becomes invalid because a CA above it expires.
+
+    A path of issuers is valid until its earliest expiry, and a verifier accepts any valid path. A CA that did not issue
+    the leaf, or whose renewed certificate is also present, therefore does not count.
+
+    Args:
+        chain: The leaf, followed by CA certificates.
+        authorities: The CAs that the verifier trusts. If they are unknown, a path ends where `chain` does.
+
+    Returns:
+        None if no issuer of the leaf is known.
+    """
+    leaf, *intermediates = _load_certificates(chain)
+    roots = _load_certificates(authorities) if authorities else []
+    expiry = _find_path_expiry(leaf, intermediates, roots)
+    return expiry if math.isfinite(expiry) else None
+
+
+def list_ca_expiries(authorities: bytes) -> list[float]:
+    """Return the Unix time at which each CA of a bundle expires. A root that was renewed with its key counts once."""
+    certificates = _load_certificates(authorities)
+
+    def is_renewed(ca: x509.Certificate) -> bool:
+        later = (other for other in certificates if other.subject == ca.subject and _expiry(other) > _expiry(ca))
+        return any(_is_issued_by(ca, other) for other in later)
+
+    return [_expiry(ca) for ca in certificates if not is_renewed(ca)]
+
+
 def share_trust(authorities: bytes, others: bytes) -> bool:
     """Return whether any CA in `authorities` has signed, or shares its key with, a certificate in `others`."""
     keys = [_public_key(certificate) for certificate in _load_certificates(authorities)]
@@ -144,6 +175,29 @@ def share_trust(authorities: bytes, others: bytes) -> bool:
         _key_bytes(_public_key(other)) in encoded_keys or any(_is_signed_by(other, key) for key in keys)
         for other in _load_certificates(others)
     )
+
+
+def _find_path_expiry(
+    certificate: x509.Certificate, intermediates: list[x509.Certificate], roots: list[x509.Certificate]
+) -> float:
+    """Return when the longest-lived path of issuers expires. If there are `roots`, a path must end at one of them."""
+    expiries = [_expiry(root) for root in roots if _is_issued_by(certificate, root)]
+    if not _is_issued_by(certificate, certificate):
+        for issuer in intermediates:
+            if _is_issued_by(certificate, issuer):
+                others = [other for other in intermediates if other != issuer]  # two CAs can sign each other
+                expiries.append(min(_expiry(issuer), _find_path_expiry(issuer, others, roots)))
+    return max(expiries, default=-math.inf if roots else math.inf)
+
+
+def _expiry(certificate: x509.Certificate) -> float:
+    return certificate.not_valid_after_utc.timestamp()
+
+
+def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    with contextlib.suppress(UnsupportedAlgorithm, ValueError):
+        return certificate.issuer == issuer.subject and _is_signed_by(certificate, issuer.public_key())
+    return False
 
 
 def _is_signed_by(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bool:

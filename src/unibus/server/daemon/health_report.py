@@ -18,7 +18,7 @@ from unibus.model.api.health import (
 from unibus.model.sizes import format_size
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
-from unibus.server.daemon.tls.certificates import NodeCertificates
+from unibus.server.daemon.tls.certificates import CaExpiries, NodeCertificates
 from unibus.server.http.auth import check_restore_cooldown
 
 EXPIRY_WARNING_SECONDS = 7 * 86_400
@@ -53,6 +53,7 @@ class HealthChecker:
             broker=self._broker.status(),
             blobs=state.blobs.status(),
             tls=self._certificates.status(),
+            ca_expiries=self._certificates.ca_expiries(),
             nodes=state.peers.status(),
             route_error=self._certificates.route_error,
             damage=state.damage.summary,
@@ -127,6 +128,7 @@ def build_health(
     build: str = "unknown",
     blobs: BlobStatus | None = None,
     tls: TlsStatus | None = None,
+    ca_expiries: CaExpiries | None = None,
     nodes: HeartbeatStatus | None = None,
     route_error: str = "",
     damage: str | None = None,
@@ -141,6 +143,7 @@ def build_health(
     `closed` explains why signed requests are rejected during a migration or after a restore.
     """
     cluster = broker.cluster
+    ca_expiries = ca_expiries or CaExpiries()
     expiries = (tls.not_after if tls else None, broker.tls_not_after)
     expiry = min((expiry for expiry in expiries if expiry is not None), default=None)
     route_expiry = cluster.route_tls_not_after if cluster else None
@@ -154,6 +157,9 @@ def build_health(
         (low_space, "disk-low"),
         (_expiry_warning("certificate", expiry, now), "certificate"),
         (_expiry_warning("route certificate", route_expiry, now), "certificate"),
+        (_expiry_warning("certificate's CA", ca_expiries.listener, now), "certificate"),
+        (_expiry_warning("route certificate's CA", ca_expiries.route, now), "certificate"),
+        (_expiry_warning("client CA", ca_expiries.client, now, "replace it, then restart the daemon"), "certificate"),
         *_store_problems(store, broker, now),
         *_broker_problems(broker),
         *((warning, "blobs-nearly-full") for warning in blob_warnings),
@@ -177,9 +183,9 @@ def build_health(
         bus_auth=broker.auth,
         acl=broker.auth == "enforce",
         tls=tls is not None and tls.version is not None and broker.tls,
-        tls_expires=_format_time(expiry),
+        tls_expires=_format_time(_chain_expiry(expiry, ca_expiries.listener)),
         route_tls=cluster.route_tls if cluster else None,
-        route_tls_expires=_format_time(route_expiry),
+        route_tls_expires=_format_time(_chain_expiry(route_expiry, ca_expiries.route)),
         store=store,
         broker=broker,
         blobs=blobs or BlobStatus(),
@@ -202,11 +208,17 @@ def _with_codes(status: StoreStatus | BrokerStatus | HeartbeatStatus) -> list[tu
     return [(reason, status.reason_codes.get(reason)) for reason in status.reasons]
 
 
-def _expiry_warning(label: str, expiry: float | None, now: float) -> str | None:
+def _chain_expiry(leaf: float | None, ca: float | None) -> float | None:
+    return leaf if leaf is None or ca is None else min(leaf, ca)
+
+
+def _expiry_warning(
+    label: str, expiry: float | None, now: float, advice: str = "renew it, then send the daemon SIGHUP"
+) -> str | None:
     if expiry is None or expiry - now >= EXPIRY_WARNING_SECONDS:
         return None
     state = "expires" if expiry > now else "has expired"
-    return f"the {label} {state} on {_format_time(expiry)}: renew it, then send the daemon SIGHUP"
+    return f"the {label} {state} on {_format_time(expiry)}: {advice}"
 
 
 def _store_problems(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[tuple[str, ReasonCode]]:

@@ -143,6 +143,25 @@ async def test_messaging_and_health_over_tls(tls_node: TlsNode) -> None:
     assert (await tls_node.view())["nats_tls"] is True
 
 
+async def test_health_warns_until_an_expiring_intermediate_is_renewed(node: RunningBus, authority: LocalCA) -> None:
+    intermediate = LocalCA(authority.home, "intermediate", expires_in=48 * HOUR, issuer=authority)
+    chain, key = intermediate.server()
+    leaf = chain.read_bytes()
+    chain.write_bytes(leaf + intermediate.ca.read_bytes())
+    daemon = await node.launch(*tls_flags((chain, key)))
+    tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca))
+
+    health = await fetch_health(tls_node.url, 5, tls_node.tls)
+    expiry = f"{intermediate.certificate.not_valid_after_utc:%FT%TZ}"
+    assert health.reasons == [f"the certificate's CA expires on {expiry}: renew it, then send the daemon SIGHUP"]
+    assert health.tls_expires == expiry
+
+    chain.write_bytes(leaf + intermediate.renew(issuer=authority))
+    daemon.process.send_signal(signal.SIGHUP)
+    await daemon.wait_for_log("certificate renewed")
+    assert (await fetch_health(tls_node.url, 5, tls_node.tls)).status == "ok"
+
+
 @pytest.mark.parametrize("handshake_first", [True, False], ids=["handshake first", "info first"])
 async def test_stock_client_connects_in_both_handshake_modes(tls_node: TlsNode, handshake_first: bool) -> None:
     client = await nats_connection(

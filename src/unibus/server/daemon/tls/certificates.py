@@ -4,6 +4,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 
 from structlog.typing import FilteringBoundLogger
 
@@ -11,6 +12,15 @@ from unibus.model.api.health import TlsStatus
 from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles
 from unibus.server.daemon.tls.listeners import ListenerCertificates
 from unibus.server.daemon.tls.routes import RouteCertificates
+
+
+@dataclass(frozen=True, slots=True)
+class CaExpiries:
+    """When the CAs of the listeners', the routes' and the clients' certificates expire, in Unix seconds, if known."""
+
+    listener: float | None = None
+    route: float | None = None
+    client: float | None = None
 
 
 class NodeCertificates:
@@ -50,6 +60,14 @@ class NodeCertificates:
     def status(self) -> TlsStatus | None:
         """Return the listener certificate's status, or None without TLS."""
         return self.listeners.status() if self.listeners is not None else None
+
+    def ca_expiries(self) -> CaExpiries:
+        """Return when the loaded CAs expire."""
+        return CaExpiries(
+            listener=self.listeners.ca_expiry if self.listeners else None,
+            route=self.routes.ca_expiry if self.routes else None,
+            client=self.listeners.find_client_ca_expiry() if self.listeners else None,
+        )
 
     async def renew(self, host: str, port: int, reload_broker: Callable[[], Awaitable[None]]) -> None:
         """Reload the certificate files without dropping connections or routes. Failures are logged."""

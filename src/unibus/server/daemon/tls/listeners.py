@@ -18,7 +18,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.addresses import connect_host
 from unibus._util.tls import create_server_context, switch_context
-from unibus.crypto.certificates import create_self_signed, load_ca_bundle
+from unibus.crypto.certificates import create_self_signed, find_issuer_expiry, list_ca_expiries, load_ca_bundle
 from unibus.errors import InvalidInputError
 from unibus.model.api.health import TlsStatus
 from unibus.server.broker.settings.tls import BrokerTls
@@ -58,6 +58,9 @@ class ListenerCertificates:
         self._pair_fd = self._ca_fd = self._client_pair_fd = -1
         self._probe_result: tuple[str, int] | None = None
         self._reload_error = ""
+        self.ca_expiry: float | None = None
+        """When a CA in the loaded chain expires, in Unix seconds."""
+        self._client_ca_expiries: list[float] = []
 
     def __enter__(self) -> Self:
         try:
@@ -107,6 +110,15 @@ class ListenerCertificates:
         version, expires = self._probe_result or (None, None)
         return TlsStatus(version=version, not_after=expires, reasons=[self._reload_error] if self._reload_error else [])
 
+    def find_client_ca_expiry(self) -> float | None:
+        """Return the Unix time at which the next client CA expires, or at which the last one did.
+
+        Clients may use any CA of the bundle. An expired CA beside a valid one is taken for the remains of a rotation.
+        """
+        now = self._clock()
+        upcoming = [expiry for expiry in self._client_ca_expiries if expiry > now]
+        return min(upcoming) if upcoming else max(self._client_ca_expiries, default=None)
+
     def _open(self) -> None:
         self._pair_fd = create_memory_file("unibus-server-cert")
         self._load_pair()
@@ -126,6 +138,7 @@ class ListenerCertificates:
         client_pair = create_self_signed("unibus", self._random(32), self._clock())
         try:
             ca_pem = load_ca_bundle(read_file(path, "--tls-client-ca"))
+            self._client_ca_expiries = list_ca_expiries(ca_pem)
         except InvalidInputError as error:
             raise StartupError(f"--tls-client-ca {path}: {error.message}") from error
         self._client_pair_fd = create_memory_file("unibus-client-cert")
@@ -152,6 +165,7 @@ class ListenerCertificates:
         finally:
             os.close(scratch_fd)
         overwrite(self._pair_fd, pair.pem)
+        self.ca_expiry = find_issuer_expiry(pair.pem)
 
     def _close(self) -> None:
         for descriptor in (self._pair_fd, self._ca_fd, self._client_pair_fd):

@@ -11,7 +11,13 @@ from typing import Self
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError
-from unibus.crypto.certificates import check_route_certificate, load_ca_bundle, load_certified_key, share_trust
+from unibus.crypto.certificates import (
+    check_route_certificate,
+    find_issuer_expiry,
+    load_ca_bundle,
+    load_certified_key,
+    share_trust,
+)
 from unibus.errors import InvalidInputError
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.tls.files import (
@@ -48,13 +54,14 @@ class RouteCertificates:
         self._pair_fd = self._ca_fd = -1
         self.reload_error = ""
         """Why the last reload failed, or an empty string."""
+        self.ca_expiry: float | None = None
+        """When a CA above the loaded certificate expires, in Unix seconds."""
 
     def __enter__(self) -> Self:
         pair, ca_pem = self._read()
         self._pair_fd = create_memory_file("unibus-route-cert")
         self._ca_fd = create_memory_file("unibus-route-ca")
-        overwrite(self._pair_fd, pair)
-        overwrite(self._ca_fd, ca_pem)
+        self._use(pair, ca_pem)
         self.broker = BrokerTls(
             cert_and_key=descriptor_path(self._pair_fd),
             client_ca=descriptor_path(self._ca_fd),
@@ -70,9 +77,7 @@ class RouteCertificates:
     async def renew(self, reload_broker: Callable[[], Awaitable[None]]) -> None:
         """Reload the files without dropping routes. Failures are logged."""
         try:
-            pair, ca_pem = self._read()
-            overwrite(self._pair_fd, pair)
-            overwrite(self._ca_fd, ca_pem)
+            self._use(*self._read())
             await reload_broker()
         except (StartupError, BrokerUnavailableError) as error:
             self.reload_error = f"the route certificate was not renewed: {error.message}"
@@ -80,6 +85,11 @@ class RouteCertificates:
         else:
             self.reload_error = ""
             self._log.info("route certificate renewed")
+
+    def _use(self, pair: bytes, ca_pem: bytes) -> None:
+        overwrite(self._pair_fd, pair)
+        overwrite(self._ca_fd, ca_pem)
+        self.ca_expiry = find_issuer_expiry(pair, ca_pem)
 
     def _read(self) -> tuple[bytes, bytes]:
         """Return the validated key pair and CAs as PEM."""

@@ -1,4 +1,4 @@
-"""`/readyz` in a cluster does not depend on the failure of one peer."""
+"""`/readyz` in a cluster does not depend on the failure of one peer, but high availability does."""
 
 import asyncio
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.cli import CliUser
 from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, open_cluster
 
 pytestmark = pytest.mark.slow
@@ -47,3 +48,40 @@ async def test_dead_peer_does_not_affect_readiness(tmp_path: Path) -> None:
         assert "this node is shutting down: use another node" in await wait_for_readyz(nodes, n3, 503)
         assert await stop_task == 0
         assert [await wait_for_readyz(nodes, node, 200) for node in (n1, n2)] == ["ready"] * 2
+
+
+async def test_node_with_a_wrong_clock_does_not_count_as_available(tmp_path: Path) -> None:
+    (library,) = await asyncio.to_thread(lambda: list(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
+    clock = tmp_path / "clock"
+    clock.write_text("+0")
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        n1, _, n3 = nodes.nodes
+        n3.command_prefix = (
+            "env",
+            f"LD_PRELOAD={library}",
+            f"FAKETIME_TIMESTAMP_FILE={clock}",
+            "FAKETIME_CACHE_DURATION=1",
+            "FAKETIME_DONT_FAKE_MONOTONIC=1",
+            "FAKETIME_FORCE_MONOTONIC_FIX=0",  # otherwise threads can stall while they wait for the GIL
+        )
+        await nodes.start()
+        await nodes.bootstrap()
+        operator = CliUser(tmp_path / "operator", n1.url)
+        operator.environment["UNIBUS_CA"] = str(nodes.ca)
+
+        async def wait_for_serving(*expected: bool) -> None:
+            await nodes.wait_for(
+                lambda health: tuple(node["serving"] for node in health["cluster"]["nodes"]) == expected
+            )
+
+        clock.write_text("+600")
+        assert "clock" in await wait_for_readyz(nodes, n3, 503)
+        await wait_for_serving(True, True, False)
+        for command in (["health"], ["cluster", "posture"]):
+            result = await asyncio.to_thread(operator.run, *command)
+            assert "not highly available: n3 cannot serve clients" in result.out
+
+        clock.write_text("+0")
+        await wait_for_serving(True, True, True)
+        await nodes.wait_healthy()
+        await asyncio.to_thread(operator.run_ok, "cluster", "posture", "--require-ha")

@@ -4,7 +4,15 @@ from typing import Any
 
 import pytest
 
-from unibus.deploy.hosts.posture import HEADER, NodeReport, describe_unchecked, find_faults, format_row, select_learned
+from unibus.deploy.hosts.posture import (
+    HEADER,
+    NodeReport,
+    describe_unchecked,
+    find_availability_problem,
+    find_faults,
+    format_row,
+    select_learned,
+)
 from unibus.model.api.health import Health
 
 HEALTHY: dict[str, Any] = {
@@ -138,3 +146,27 @@ def test_old_address_is_left_out_once_every_member_has_responded() -> None:
     old = NodeReport("https://old-c:8470", None, "no answer")
     assert select_learned([a], [b, old]) == [b, old]
     assert select_learned([a], [b, old, c]) == [b, c]
+
+
+def replicated_node(name: str, serving: dict[str, bool | None], dead: str = "") -> NodeReport:
+    """Return the report of a node that has a replica on every member, and knows which members serve."""
+    common = {"last_seen_seconds": 0, "version": None, "draining": None}
+    nodes = [{"name": peer, "alive": peer not in dead, "serving": state, **common} for peer, state in serving.items()]
+    cluster = {"name": "unibus", "quorum": True, "ha": True, "nodes": nodes}
+    return node(name, {"ha": True, "replicas": len(nodes)}, cluster=cluster)
+
+
+def test_node_that_does_not_serve_counts_like_one_that_is_down() -> None:
+    three: dict[str, bool | None] = {"a": True, "b": None, "c": False}
+    five = three | {"d": True, "e": True}
+    assert "c cannot serve clients" in str(find_availability_problem([replicated_node("a", three)]))
+    assert find_availability_problem([replicated_node("a", three | {"c": None})]) is None
+    assert find_availability_problem([replicated_node("a", five)]) is None
+    assert "c, d cannot serve clients" in str(find_availability_problem([replicated_node("a", five, dead="d")]))
+
+
+def test_own_report_is_newer_than_a_heartbeat() -> None:
+    before: dict[str, bool | None] = {"a": True, "b": True, "c": False}
+    after = before | {"c": True}
+    assert find_availability_problem([replicated_node("a", before), replicated_node("c", after)]) is None
+    assert find_availability_problem([replicated_node("a", after), replicated_node("c", before)]) is not None

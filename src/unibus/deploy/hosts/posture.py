@@ -94,7 +94,9 @@ def find_faults(nodes: Sequence[NodeReport]) -> list[str]:
 
 def find_availability_problem(nodes: Sequence[NodeReport]) -> str | None:
     """Explain why the bus is not highly available, or return None if every node that responds confirms that it is."""
-    problems = [node.health.availability_problem for node in nodes if node.health] or ["no node responds"]
+    reports = [node.health for node in nodes if node.health]
+    serving = {health.node for health in reports if _says_it_serves(health)}
+    problems = [_mark_serving(health, serving).availability_problem for health in reports] or ["no node responds"]
     return next((f"not highly available: {problem}" for problem in problems if problem), None)
 
 
@@ -102,6 +104,22 @@ def find_warnings(nodes: Sequence[NodeReport]) -> list[str]:
     """List what is a fault only in some setups. Behind a load balancer, for example, a node needs no URL of its own."""
     problems = (node.health.failover_problem for node in nodes if node.health)
     return list(dict.fromkeys(filter(None, problems)))
+
+
+def _says_it_serves(health: Health) -> bool:
+    members = health.cluster.nodes if health.cluster else []
+    return any(member.name == health.node and member.serving for member in members)
+
+
+def _mark_serving(health: Health, names: set[str]) -> Health:
+    """Correct a report in which the named nodes do not serve. Right after a start, their last heartbeats say that."""
+    if health.cluster is None:
+        return health
+    members = [
+        member.model_copy(update={"serving": True}) if member.name in names else member
+        for member in health.cluster.nodes
+    ]
+    return health.model_copy(update={"cluster": health.cluster.model_copy(update={"nodes": members})})
 
 
 def _list_members(nodes: Sequence[NodeReport]) -> list[NodeStatus]:

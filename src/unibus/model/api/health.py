@@ -83,6 +83,9 @@ class NodeStatus(Response):
     advertised: bool | None = Field(
         default=None, description="The node has a public URL, so clients can learn of it. Null if unknown."
     )
+    serving: bool | None = Field(
+        default=None, description="The node is ready for clients, as its `/readyz` says. Null if unknown."
+    )
 
 
 class ClusterStatus(Response):
@@ -243,6 +246,9 @@ class Health(Response):
             return "some data has fewer than three replicas"
         if sum(not node.alive for node in cluster.nodes) >= store.replicas // 2:
             return "a node is down, and losing another can stop the bus"
+        unavailable = [node.name for node in cluster.nodes if not node.alive or node.serving is False]
+        if len(unavailable) >= store.replicas // 2:
+            return f"{', '.join(unavailable)} cannot serve clients, and losing another node can stop the bus"
         return None
 
     @property

@@ -49,6 +49,7 @@ class PeerTracker:
         kv: The shared store, once it is open. Always None with SQLite.
         draining: Whether this node is shutting down.
         joined: Whether this node has started serving.
+        is_ready: Returns whether this node can serve clients now.
         reserve: The free space of this node and its peers.
     """
 
@@ -66,6 +67,7 @@ class PeerTracker:
         self.kv: KvStore | None = None
         self.draining = False
         self.joined = False
+        self.is_ready: Callable[[], bool] = lambda: False
         self._replicas = options.replicas
         directories = [options.data_dir, *([options.data_dir / MESSAGES_DIR] if options.store == "kv" else [])]
         self.reserve = SpaceReserve(directories, self._peer_space)
@@ -79,6 +81,7 @@ class PeerTracker:
             settings=self._settings,
             url=self._url,
             draining=self.draining,
+            serving=self.is_ready(),
             now=time.time(),
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
             space=(space.free, space.reserve) if space else None,
@@ -157,7 +160,12 @@ class PeerTracker:
             reasons.append("this node has not joined the cluster yet")
         if self.draining:
             reasons.append("this node is shutting down: use another node")
-        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons, reason_codes=codes, connected=connected)
+        # This node's own heartbeat stops arriving when its replication fails.
+        nodes = [
+            node.model_copy(update={"serving": self.is_ready()}) if node.name == self._name else node
+            for node in node_statuses(states)
+        ]
+        return HeartbeatStatus(nodes=nodes, reasons=reasons, reason_codes=codes, connected=connected)
 
     def _find_conflict(self, states: list[PeerState]) -> str | None:
         return find_name_conflict(states, self._name, self._instance) or find_settings_conflict(

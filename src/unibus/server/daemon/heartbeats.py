@@ -12,6 +12,7 @@ from statistics import median
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.model.api.health import NodeStatus
 
 HEARTBEAT_TIMEOUT = 5.0
@@ -38,6 +39,7 @@ class Heartbeat(BaseModel):
         instance: A random id for the daemon's process.
         min_protocol: The lowest `protocol` that the node can work with.
         url: The node's public URL.
+        serving: Whether the node is ready for clients. None before 0.8.
         now: The node's clock, in Unix seconds.
         receiving_from: The peers whose route to the node works, or None if the node cannot tell.
         space: The free and the reserved bytes of the node's fullest disk.
@@ -53,6 +55,7 @@ class Heartbeat(BaseModel):
     min_protocol: int = 1
     url: str | None = None
     draining: bool = False
+    serving: bool | None = None
     now: float = 0.0
     receiving_from: tuple[str, ...] | None = None
     space: tuple[int, int] | None = None
@@ -155,9 +158,23 @@ def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:
             version=node.heartbeat.version if node.heartbeat else None,
             draining=node.heartbeat.draining if node.heartbeat else None,
             advertised=bool(node.heartbeat.url) if node.heartbeat else None,
+            serving=_is_serving(node, states),
         )
         for node in states
     ]
+
+
+def _is_serving(node: PeerState, states: Sequence[PeerState]) -> bool | None:
+    if not node.alive:
+        return False
+    if node.heartbeat is None:
+        return None
+    if node.heartbeat.serving is not None:
+        return node.heartbeat.serving
+    # A node of 0.7 does not say whether it serves, but its heartbeat reveals two of the reasons why it would not.
+    if node.heartbeat.draining or abs(clock_skew(states, node.name)) > MAX_CLOCK_SKEW:
+        return False
+    return None
 
 
 def public_urls(states: Sequence[PeerState]) -> list[str]:

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from unibus._errors import StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.heartbeats import Heartbeat, SharedSettings
+from unibus.server.daemon.node import open_node
 from unibus.server.store.kv.engine import LEASE_SECONDS, KvStore, boottime
 
 SETTINGS = SharedSettings(cluster="c", bus_auth="enforce", tls=False, route_tls=False)
@@ -115,3 +117,20 @@ async def test_node_that_registers_is_alive_although_this_clock_is_fast(tmp_path
             await publish_heartbeats(server, kv, 0.0)
             assert tracker.live_nodes() == ["b", "c", "here"]
             assert all(node.alive for node in tracker.node_states())
+
+
+async def test_heartbeat_follows_readiness(tmp_path: Path) -> None:
+    async with open_node(replace(node_options(tmp_path / "data"), store="kv")) as node:
+        peers = node.state.peers
+
+        def announced() -> list[bool | None]:
+            return [state.heartbeat.serving for state in peers.node_states() if state.heartbeat]
+
+        assert Heartbeat.model_validate_json(peers.heartbeat()).serving is False  # it has not joined yet
+        await eventually(lambda: announced() == [True])
+        node.state.cache.restore_cutoff = int(time.time()) + 3600
+        assert node.health.readiness_errors()
+        status = peers.status()
+        assert status is not None
+        assert [member.serving for member in status.nodes] == [False]  # even before the next heartbeat
+        await eventually(lambda: announced() == [False])

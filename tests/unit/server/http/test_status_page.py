@@ -19,6 +19,13 @@ def test_degraded_cluster_is_described_and_escaped() -> None:
     assert name not in page
 
 
+def test_node_that_does_not_serve_is_marked() -> None:
+    for serving in (True, None, False):
+        node = NodeStatus(name="n3", alive=True, last_seen_seconds=0, version=None, draining=False, serving=serving)
+        page = render_status(Health(status="ok", cluster=ClusterStatus(name="trio", nodes=[node])))
+        assert ("Not serving" in page) == (serving is False)
+
+
 def test_only_a_node_that_has_loaded_its_store_suggests_a_new_bus() -> None:
     waiting = Health(status="degraded", store=StoreStatus(engine="kv"), broker=BrokerStatus(stored_bytes=0))
     page = render_status(waiting)

@@ -13,6 +13,7 @@ import structlog
 import uvloop
 
 from bench.fleet.actions import ACTIONS, run_actions
+from bench.fleet.cluster_faults import FAULTS, run_faults
 from bench.fleet.soak import run_soak
 from bench.fleet.store import MACHINES
 from bench.fleet.week import run_week
@@ -60,6 +61,17 @@ def actions(names: tuple[str, ...], megabytes: int, machines: int, logs: Path | 
 
 
 @main.command()
+@click.argument("names", nargs=-1, required=True, type=click.Choice(list(FAULTS)))
+@click.option("--megabytes", type=click.IntRange(120), default=3000, help="The size of each node's store.")
+@_machines_option
+@_logs_option
+def cluster(names: tuple[str, ...], megabytes: int, machines: int, logs: Path | None) -> None:
+    """Put three nodes on the real disk through the named events, and fail unless every report arrives once."""
+    with _temporary_directory(logs) as directory:
+        uvloop.run(run_faults(directory, megabytes, machines, names))
+
+
+@main.command()
 @click.option("--megabytes", type=click.IntRange(1000), default=23_000, help="The size of the store.")
 @click.option(
     "--cgroup",
@@ -83,6 +95,8 @@ def _temporary_directory(logs: Path | None) -> Iterator[Path]:
             if logs:
                 for log in Path(name).glob("node/*.log"):
                     shutil.copy(log, logs)
+                for log in Path(name).glob("cluster/*/*.log"):
+                    shutil.copy(log, logs / f"{log.parent.name}-{log.name}")
 
 
 if __name__ == "__main__":

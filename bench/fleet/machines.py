@@ -43,14 +43,14 @@ def read_reports(node: Node) -> list[Report]:
 
 
 @asynccontextmanager
-async def run_fleet(node: Node, machines: int) -> AsyncIterator[None]:
-    """Connect so many machines, and then let them report until the context exits."""
+async def run_fleet(node: Node, machines: int, url: str = "") -> AsyncIterator[None]:
+    """Connect so many machines to `url`, or else to `node`, and then let them report until the context exits."""
     async with AsyncExitStack() as stack:
         processes = {}
         for first in range(min(PROCESSES, machines)):
             log = node.directory / f"machines-{first}.log"
             numbers = map(str, range(first, machines, PROCESSES))
-            command = [sys.executable, "-m", __name__, node.url, str(log.with_suffix(".reports")), *numbers]
+            command = [sys.executable, "-m", __name__, url or node.url, str(log.with_suffix(".reports")), *numbers]
             processes[log] = await stack.enter_async_context(run_process(command, log))
         for log, process in processes.items():
             assert process.stdout is not None

@@ -37,6 +37,7 @@ class Node:
         http, nats = (f"127.0.0.1:{port}" for port in ports or free_ports(2))
         self.url = f"http://{http}"
         self._flags = ("--data-dir", str(self.data), "--http-bind", http, "--nats-bind", nats)
+        self.environment: dict[str, str] = {}
         self._python = python
         self._stack = AsyncExitStack()
         self._starts = 0
@@ -48,7 +49,7 @@ class Node:
         command = [*prefix, self._python, "-P", *program, *self._flags]
         self._starts += 1
         log = self.directory / f"daemon-{self._starts}.log"
-        self.process = await self._stack.enter_async_context(run_process(command, log))
+        self.process = await self._stack.enter_async_context(run_process(command, log, env=self.environment))
         await wait_first(wait_healthy(f"{self.url}/readyz", READY_POLL_INTERVAL), self.process.wait())
         if self.process.returncode is not None:
             raise StartupError(f"the daemon did not start: {log.read_text()[-500:]}")

@@ -73,13 +73,13 @@ class _Sender:
         return seal_frame(self._identity.signing, self._key, self._epoch, session, self._counter, content).data
 
 
-class _Senders(NamedTuple):
+class Senders(NamedTuple):
     machines: list[_Sender]
     quiet: _Sender
     dormant: list[_Sender]
 
 
-async def _write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> _Senders:
+async def write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> Senders:
     """Write the users and rooms, and return the senders of the rooms that have frames."""
     machines = [(f"machine-{number}", machine) for number, machine in enumerate(MACHINES)]
     bus = build_bus(OWNER, [("person", PERSON), ("reader", READER), *machines], age=age)
@@ -89,14 +89,14 @@ async def _write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> 
     dormant = [build_room(bus, bus.signer, name) for name in dormant_rooms]
     logs = {room.id: list(room.changes()) for room in (fleet, quiet, people, *dormant)}
     await write_store(data, chain(bus.changes, *logs.values()))
-    return _Senders(
+    return Senders(
         [_Sender(machine, fleet, logs[fleet.id][-1]) for machine in MACHINES],
         _Sender(OWNER, quiet, logs[quiet.id][-1]),
         [_Sender(OWNER, room, logs[room.id][-1]) for room in dormant],
     )
 
 
-def _generate_frames(senders: _Senders, reports: int, real_seconds: int) -> Iterator[StoredFrame]:
+def generate_frames(senders: Senders, reports: int, real_seconds: int) -> Iterator[StoredFrame]:
     now = time.time()
     for sender in senders.dormant:
         yield sender.build_frame(now - reports / REPORTS_PER_SECOND)
@@ -124,10 +124,10 @@ async def build_store(
     """
     reports = count_reports(megabytes)
     age = reports // REPORTS_PER_SECOND
-    senders = await _write_records(node.data, age, dormant_rooms)
+    senders = await write_records(node.data, age, dormant_rooms)
     if reports:
         await _create_stream(node, None if due_in is None else age + due_in - OVERDUE_SECONDS)
-        await _fill_stream(node, _generate_frames(senders, reports, real_seconds))
+        await _fill_stream(node, generate_frames(senders, reports, real_seconds))
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ import os
 import stat
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from io import FileIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,9 +19,11 @@ from filelock import lock_descriptor
 from unibus._errors import describe_os_error
 from unibus._util.files import rename_durably
 from unibus._util.platforms import O_NOFOLLOW, WINDOWS
+from unibus._util.tasks import cancel_tasks
 from unibus.errors import InvalidInputError
 
 _REMOVE_AT_EOF = "import shutil, sys; sys.stdin.read(); shutil.rmtree(sys.argv[1], ignore_errors=True)"
+_PROGRESS_INTERVAL = 0.25  # seconds
 
 
 @contextlib.contextmanager
@@ -80,6 +82,26 @@ def plaintext_directory(parent: Path | None = None, prefix: str = "unibus-") -> 
         command = [sys.executable, "-I", "-S", "-c", _REMOVE_AT_EOF, directory]
         with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True):  # noqa: S603 - a fixed program
             yield Path(directory)
+
+
+@contextlib.asynccontextmanager
+async def watch_size(
+    path: Path, stage: str, total: int, progress: Callable[[str, int, int], object]
+) -> AsyncIterator[None]:
+    """During the block, report the size of a file that another program writes. `total` is about its final size."""
+
+    async def watch() -> None:
+        while True:
+            with contextlib.suppress(OSError):  # the writer reports its own errors
+                status = await asyncio.to_thread(path.stat)
+                progress(stage, min(status.st_size, total), total)
+            await asyncio.sleep(_PROGRESS_INTERVAL)
+
+    watcher = asyncio.create_task(watch(), name="file size")
+    try:
+        yield
+    finally:
+        await cancel_tasks(watcher)
 
 
 def close_on_windows(file: FileIO) -> None:

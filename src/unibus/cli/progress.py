@@ -40,6 +40,6 @@ def progress_bar(*, transfer: bool = False) -> Iterator[Callable[[str, int, int 
                 tasks[stage] = bar.add_task(sanitize(stage), total=total)
             for name, task in tasks.items():
                 bar.update(task, visible=name == stage)
-            bar.update(tasks[stage], completed=completed)
+            bar.update(tasks[stage], completed=completed, total=total)
 
         yield update

@@ -329,11 +329,17 @@ def commit_migrations(data_dir: Path) -> None:
         sync(data_dir)
 
 
-def backup_space(data_dir: Path) -> int:
+def measure_messages(data_dir: Path) -> int:
+    """Return the bytes that the message stream takes on disk."""
+    return disk_usage((data_dir / KV_BUCKET_DIR).with_name(STREAM))
+
+
+def backup_space(data_dir: Path, *, with_messages: bool = True) -> int:
     """Estimate the bytes of a backup's temporary copies. Messages are copied twice, and blob files are only linked."""
-    streams = (data_dir / KV_BUCKET_DIR).parent
     records = sum(path.stat().st_size for name in (STORE_FILE, REPLICA_FILE) if (path := data_dir / name).exists())
-    return records + 2 * disk_usage(streams / STREAM) + disk_usage(streams / BLOBS_STREAM)
+    blobs = disk_usage((data_dir / KV_BUCKET_DIR).with_name(BLOBS_STREAM))
+    messages = measure_messages(data_dir) if with_messages else 0
+    return records + blobs + 2 * messages
 
 
 async def open_sqlite(

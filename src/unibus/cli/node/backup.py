@@ -4,8 +4,7 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import CliContext, OutputPath, nats_server_option, pass_cli, run_with_cleanup
-from unibus.cli.node.verify import note_partial_check
+from unibus.cli.context import CliContext, OutputPath, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.model.sizes import format_size
@@ -27,11 +26,9 @@ from unibus.model.sizes import format_size
     "keys. Repeatable.",
 )
 @click.option("--allow-message-loss", is_flag=True, help="Create the backup even if the node has lost messages.")
-@nats_server_option
+@click.option("--nats-server", hidden=True, expose_value=False)  # for scripts: up to 0.7, it ran a second trial restore
 @pass_cli
-def command(
-    cli: CliContext, file: Path, recipients: tuple[str, ...], *, allow_message_loss: bool, nats_server: Path | None
-) -> None:
+def command(cli: CliContext, file: Path, recipients: tuple[str, ...], *, allow_message_loss: bool) -> None:
     """Back up the running bus to a new FILE, signed by your identity.
 
     Requires the admin role or the `backup` role.
@@ -45,10 +42,9 @@ def command(
     from unibus.ops.backups.bus import BusBackup
 
     with progress_bar() as progress:
-        backup = BusBackup(cli.connect, progress, nats_server, allow_message_loss=allow_message_loss)
+        backup = BusBackup(cli.connect, progress, allow_message_loss=allow_message_loss)
         saving = backup.save_encrypted(file, recipients) if recipients else backup.save(file)
         bus_id, size = run_with_cleanup(saving)
-    note_partial_check()
     cli.print_result(
         {"bus": bus_id, "path": str(file), "bytes": size}, f"wrote {sanitize(str(file))}, {format_size(size)}"
     )

@@ -21,12 +21,6 @@ decrypt_option = click.option(
 )
 
 
-def note_partial_check() -> None:
-    """Tell the user if this system cannot test-restore a backup's messages."""
-    if not SERVER_SUPPORTED:
-        print_note("messages were checked by hash only: to test restoring them, run unibus verify FILE on 64-bit Linux")
-
-
 @click.command(
     "verify",
     epilog=examples("unibus verify", "unibus --json verify bus.backup"),
@@ -86,7 +80,8 @@ def _check(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats
         damage = run_with_cleanup(
             verify_backup(backup, progress=progress, decrypt_with=decrypt_with, nats_server=nats_server)
         )
-        note_partial_check()
+        if not SERVER_SUPPORTED:
+            print_note("messages were checked by hash only: to test restoring them, run this command on 64-bit Linux")
         # A backup that was edited and stripped of its signature looks like an export, so neither may pass.
         unsigned = [item for item in damage if item.detail == NO_SIGNATURE]
         return DamageReport(damage=[item for item in damage if item not in unsigned], unchecked=unsigned)

@@ -8,6 +8,7 @@ import click
 
 from unibus.cli.context import run, run_with_cleanup
 from unibus.cli.output import format_time, print_note, sanitize
+from unibus.cli.progress import progress_bar
 from unibus.cli.users.recovery_code import STDIN, read_code
 from unibus.errors import InvalidInputError
 from unibus.ops.backups.restore import HostRestore, find_backup_directory, prepare_restore
@@ -39,7 +40,8 @@ def restore_files(restore: HostRestore, report: Callable[[str], None], *, yes: b
     bus = None
     if restore.needs_bus:
         report(f"restoring {restore.bus_file}")
-        bus = run_with_cleanup(restore.restore_bus())
+        with progress_bar() as progress:
+            bus = run_with_cleanup(restore.restore_bus(progress))
         report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
     restore.write_files()
     if bus:

@@ -1,4 +1,7 @@
-"""Downloads a backup of a running bus, and keeps the backup only if a test restore succeeds."""
+"""Downloads a backup of a running bus, and keeps the backup only if it passes verification.
+
+The node has restored the backup's messages on trial, so their hash is enough here.
+"""
 
 import shutil
 from collections.abc import Callable, Iterator, Sequence
@@ -8,13 +11,16 @@ from pathlib import Path
 
 from unibus import Client
 from unibus._errors import BackupInvalidError
-from unibus._util.partial_files import create_atomically, plaintext_directory
-from unibus.errors import InvalidInputError
+from unibus._util.partial_files import create_atomically, plaintext_directory, watch_size
+from unibus.errors import ConstraintError, InvalidInputError
 from unibus.model.api.damage import ProgressHandler
+from unibus.model.sizes import format_size
 from unibus.server.backup import age
 from unibus.server.backup.verify_file import verify_backup
 
 Connect = Callable[[], AbstractAsyncContextManager[Client]]
+_SNAPSHOT_RATIO = 0.75
+"""The least size of a snapshot, relative to the stored messages. Only their subjects and headers can be compressed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,23 +30,18 @@ class BusBackup:
     Attributes:
         connect: Connects as an admin or a backup user.
         progress: Called with each stage's progress.
-        nats_server: The binary that test-restores the messages, or None for the installed nats-server.
         allow_message_loss: Whether to take the backup even if the node has lost messages.
+        checks_space: Whether to estimate the file's size first, and refuse a disk that is too small.
     """
 
     connect: Connect
     progress: ProgressHandler = lambda *_: None
-    nats_server: Path | None = None
     allow_message_loss: bool = False
+    checks_space: bool = True
 
     async def save(self, file: Path) -> tuple[str, int]:
         """Write the backup to `file`, and return the bus's id and the file's size in bytes."""
-        async with self.connect() as client:
-            self.progress("waiting for the node", 0, None)
-            size = await client.admin.backup(
-                file, progress=self.progress, allow_message_loss=self.allow_message_loss, check=self._check
-            )
-            return client.id, size
+        return await self._download(file, file.parent, None)
 
     async def save_encrypted(
         self, file: Path, recipients: Sequence[str], scratch: Path | None = None
@@ -50,20 +51,53 @@ class BusBackup:
         Until it is encrypted, the plaintext is stored in `scratch`, which defaults to $TMPDIR.
         """
         await age.check_recipients(recipients)
-        async with create_atomically(file) as (output, partial):
+        async with create_atomically(file) as (output, unfinished):
             with plaintext_directory(scratch) as directory:
-                bus_id, _ = await self.save(directory / "backup")
-                self.progress("encrypting", 0, None)
-                await age.encrypt(directory / "backup", output, recipients)
-            return bus_id, partial.stat().st_size
+                bus_id, size = await self._download(directory / "backup", file.parent, directory.parent)
+                async with watch_size(unfinished, "encrypting", size, self.progress):
+                    await age.encrypt(directory / "backup", output, recipients)
+            return bus_id, unfinished.stat().st_size
+
+    async def _download(self, file: Path, destination: Path, scratch: Path | None) -> tuple[str, int]:
+        """Download the plaintext to `file`. `destination` is the result's directory, and `scratch` the plaintext's."""
+        async with self.connect() as client:
+            self.progress("waiting for the node", 0, None)
+            if self.checks_space:
+                _require_space(await _estimate_size(client), destination, scratch)
+            size = await client.admin.backup(
+                file, progress=self.progress, allow_message_loss=self.allow_message_loss, check=self._check
+            )
+            return client.id, size
 
     async def _check(self, download: Path) -> None:
         with _scratch_directory(download) as scratch:
-            damage = await verify_backup(
-                download, progress=self.progress, nats_server=self.nats_server, scratch=scratch
-            )
+            damage = await verify_backup(download, progress=self.progress, scratch=scratch, restore_messages=False)
         if damage:
             raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
+
+
+async def _estimate_size(client: Client) -> int:
+    """Return a lower bound for the size of a backup in bytes, which is 0 if no node reports what it stores."""
+    reports = [node.health for node in await client.admin.health() if node.health]
+    sizes = [_SNAPSHOT_RATIO * (health.broker.stored_bytes or 0) + health.blobs.stored_bytes for health in reports]
+    return int(min(sizes, default=0))
+
+
+def _require_space(size: int, directory: Path, scratch: Path | None) -> None:
+    """Raise `ConstraintError` unless `size` bytes fit into `directory`, and at the same time into `scratch`."""
+    if not directory.is_dir():
+        return  # the download reports that
+    needs = [(directory, size, "choose a path on a larger disk")]
+    if scratch is not None:
+        copies = 2 if scratch.stat().st_dev == directory.stat().st_dev else 1
+        needs.append((scratch, copies * size, "set $TMPDIR, which holds the plaintext, to a larger disk"))
+    for path, need, advice in needs:
+        free = shutil.disk_usage(path).free
+        if need > free:
+            raise ConstraintError(
+                f"the backup needs at least {format_size(need)} on the disk of {path}, which has {format_size(free)}: "
+                f"free up disk space, or {advice}"
+            )
 
 
 @contextmanager

@@ -9,19 +9,16 @@ from functools import partial
 from pathlib import Path
 
 from unibus import Profile
-from unibus._machine.disk_reserve import reserve_size
 from unibus._util.files import PARTIAL_PREFIX, replace
 from unibus._util.partial_files import plaintext_directory
 from unibus._util.text import sanitize
 from unibus.errors import ConstraintError
 from unibus.model.sizes import format_size
-from unibus.ops.backups import nights, state
+from unibus.ops.backups import nights, space, state
 from unibus.ops.backups.bus import BusBackup, Connect
 from unibus.ops.backups.nights import BUS, STATE
 from unibus.ops.systemd.installation import Installation
 from unibus.server.backup import age
-from unibus.server.broker.stream.disk import disk_usage
-from unibus.server.data_dir import MESSAGES_DIR, backup_space
 
 BACKUP_PROFILE = "backup"
 _SCRATCH_PREFIX = "unibus-nightly-"
@@ -83,16 +80,15 @@ async def write_backup(
     now = nights.format_now()
     _delete_leftovers(job)
     nights.delete_surplus(directory, job.keep)
+    _make_room(job, data_dir, report)
     # The bus's plaintext goes into this directory too, so that after a crash the next backup finds and deletes it.
     with plaintext_directory(job.scratch, _SCRATCH_PREFIX) as scratch:
-        for path, size in _estimate_space(data_dir, directory, job.scratch):
-            _free_space(job, path, size, report)
         try:
             # Read the state first. If it were newer than the bus's backup, restored services would report a rollback.
             packed = pack_state(now)
         finally:  # one damaged profile must not stop the backups of the bus
             file = directory / BUS.format(now)
-            _, size = await BusBackup(connect).save_encrypted(file, job.recipients, scratch)
+            _, size = await BusBackup(connect, checks_space=False).save_encrypted(file, job.recipients, scratch)
             report(f"wrote {sanitize(str(file))}, {format_size(size)}")
         encrypted = await _encrypt(packed, job.recipients, scratch)
         replace(directory / STATE.format(now), encrypted)
@@ -110,43 +106,35 @@ def _delete_leftovers(job: Job) -> None:
         shutil.rmtree(scratch, ignore_errors=True)  # the directory may belong to another user
 
 
-def _estimate_space(data_dir: Path, directory: Path, temporary_dir: Path) -> list[tuple[Path, int]]:
-    """Return each path with the bytes that must be free on its disk, in the order in which to free the space."""
-    plaintext = disk_usage(data_dir)
-    times = nights.list_times(directory, BUS)
-    if times and not (data_dir / MESSAGES_DIR).exists():  # the bus, or its nats-server, is elsewhere
-        plaintext += (directory / BUS.format(times[-1])).stat().st_size
-    # Besides the plaintext, the node's copies, the verification's copies and the encrypted file need space in turn.
-    copy = max(plaintext, backup_space(data_dir))
-    return [
-        (directory, 0),  # gives the node its disk space back, even if no new backup fits
-        (directory, copy),
-        (temporary_dir, plaintext + copy),
-    ]
+def _make_room(job: Job, data_dir: Path, report: Callable[[str], None]) -> None:
+    """Delete older backups until a new backup fits, if possible with space left for all senders.
 
-
-def _free_space(job: Job, path: Path, size: int, report: Callable[[str], None]) -> None:
-    """Delete older backups until the disk of `path` has room for `size` bytes.
-
-    If deleting all expendable backups would not be enough, delete none and raise `ConstraintError`.
+    Raises:
+        ConstraintError: Deleting all expendable backups would not be enough.
     """
-    directory = job.directory
-    disk = shutil.disk_usage(path)
-    needed = size + 2 * reserve_size(disk.total)  # a node reports low space well before it reaches its reserve
-    free = disk.free
-    chosen = []
-    if path.stat().st_dev == directory.stat().st_dev:
-        for file in nights.list_expendable(directory, job.keep):
-            if free >= needed:
-                break
-            chosen.append(file)
-            free += file.stat().st_size
-    if free < needed:
-        raise ConstraintError(
-            f"a backup needs {format_size(needed)} on the disk of {path}, which has {format_size(free)} even without "
-            "the older backups: free up disk space, or enlarge the disk"
-        )
-    for file in chosen:
+    size = space.measure_bus(data_dir, job.directory)
+    disks = space.measure_disks(data_dir, job.scratch, job.directory, job.keep)
+    for disk in disks:
+        if disk.has_node and disk.has_backups:  # the node gets its reserve back, even if no new backup fits
+            _free_space(job, disk.reserve, report)
+    for disk in disks:
+        if (need := disk.estimate_need(size)) > disk.available:
+            raise ConstraintError(
+                f"a backup needs {format_size(need)} on the disk of {disk.path}, which has "
+                f"{format_size(disk.available)} even without the older backups: free up disk space, or enlarge the disk"
+            )
+    for disk in disks:
+        if disk.has_backups:
+            _free_space(job, disk.estimate_need(size) + disk.estimate_headroom(size.messages), report)
+
+
+def _free_space(job: Job, size: int, report: Callable[[str], None]) -> None:
+    """Delete older backups until their disk has `size` free bytes, or no backup is expendable."""
+    free = shutil.disk_usage(job.directory).free  # only once, because some file systems are slow to report freed space
+    for file in nights.list_expendable(job.directory, job.keep):
+        if free >= size:
+            return
+        free += file.stat().st_size
         file.unlink()
         report(f"deleted {file.name} to make room")
 

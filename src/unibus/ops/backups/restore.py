@@ -21,6 +21,7 @@ from unibus.apps._sources.tokens import open_tokens
 from unibus.apps.pager.phones.pairing import HostedPairings, hosted_profiles
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError
+from unibus.model.api.damage import ProgressHandler
 from unibus.ops.backups import archive, nights
 from unibus.ops.backups.nights import BUS, STATE
 from unibus.ops.systemd.installation import Installation
@@ -84,7 +85,7 @@ class HostRestore:
             )
         return lines
 
-    async def restore_bus(self) -> RestoreSummary:
+    async def restore_bus(self, progress: ProgressHandler) -> RestoreSummary:
         """Restore the node's data. Raises `ConstraintError` if the archive's services belong to another bus."""
         data_dir = self.installation.data_dir
         self._begin()
@@ -95,7 +96,7 @@ class HostRestore:
                 decrypt_with=self.key,
                 nats_server=None,
                 clock=time.time,
-                progress=lambda *_: None,
+                progress=progress,
             )
             bus_id = summary.bus.encode()
             if not any(bus_id in content for content in self.files.values()):  # in a profile or its state file

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from unibus._errors import BackupInvalidError
+from unibus._util.partial_files import watch_size
 from unibus.crypto.age_keys import to_age_identity
 from unibus.errors import InvalidInputError
+from unibus.model.api.damage import ProgressHandler
 
 BUS_DIRECTORY = "bus-{}"
 """The name of a whole server's backup directory. It holds the bus id, which is needed to derive the backups' key."""
@@ -40,7 +42,9 @@ async def encrypt(source: Path | bytes, output: BinaryIO | int, recipients: Sequ
         raise InvalidInputError(f"cannot encrypt the backup: {message}")
 
 
-async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: Path) -> Path:
+async def decrypt_backup(
+    path: Path, identity: Path | bytes | None, directory: Path, progress: ProgressHandler = lambda *_: None
+) -> Path:
     """Decrypt a backup to a new file in `directory`, and return that file. If `identity` is None, return `path`.
 
     `identity` is a private key, a recovery code, or a file that contains either. The caller must remove `directory`,
@@ -70,8 +74,10 @@ async def decrypt_backup(path: Path, identity: Path | bytes | None, directory: P
     else:
         name = str(identity)
         key = None
+    size = (await asyncio.to_thread(path.stat)).st_size
     with plain.open("xb") as output:
-        status, message = await _run(["--decrypt", f"--identity={name}", "--", str(path)], output, key)
+        async with watch_size(plain, "decrypting", size, progress):
+            status, message = await _run(["--decrypt", f"--identity={name}", "--", str(path)], output, key)
     if status == 0:
         return plain
     if _DAMAGE.match(message):

@@ -97,11 +97,11 @@ class ArchiveReader:
             for block in self.read_member(part):
                 file.write(block)
 
-    def extract_all(self, directory: Path) -> None:
+    def extract_all(self, directory: Path, *, with_messages: bool = True) -> None:
         """Check every member that precedes the signature, and write all but the blobs to `directory`."""
         self.extract_manifest(directory / MANIFEST)
         for part in Manifest(directory / MANIFEST).parts():
-            if isinstance(part, BlobPart):
+            if isinstance(part, BlobPart) or (isinstance(part, MessagesPart) and not with_messages):
                 for _ in self.read_member(part):
                     pass
             else:

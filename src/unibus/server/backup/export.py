@@ -205,7 +205,7 @@ class BackupService:
                 )
                 manifest = Manifest(self._work_dir / MANIFEST)
                 progress("checking messages", 0, None)
-                loss = await self._check_messages(manifest.messages())
+                loss = await self._check_messages(manifest.messages(), progress)
                 await run_cancellable(partial(self._check_files, manifest), progress)
         except OSError as error:
             reason = "the disk is full" if is_disk_full(error) else describe_os_error(error)
@@ -217,9 +217,10 @@ class BackupService:
             ) from error
         return ScanResult(size, findings, loss)
 
-    async def _check_messages(self, part: MessagesPart) -> Damage | None:
+    async def _check_messages(self, part: MessagesPart, progress: ProgressHandler) -> Damage | None:
+        checked = partial(progress, "checking messages")
         with catch_damage(self._damage.report, "messages"):
-            if detail := await self._messages.check_snapshot(self._work_dir / part.name, stream_state(part)):
+            if detail := await self._messages.check_snapshot(self._work_dir / part.name, stream_state(part), checked):
                 loss = Damage(kind="messages", detail=detail)
                 self._damage.report(loss)
                 return loss

@@ -4,10 +4,12 @@ A backup is verified and imported into a subdirectory of the data directory, the
 interruption before that leaves the data directory unchanged.
 """
 
+import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from unibus._errors import (
@@ -19,12 +21,17 @@ from unibus._errors import (
     is_disk_full,
 )
 from unibus._util.files import sync_tree
+from unibus.errors import ConstraintError
 from unibus.model.api.damage import ProgressHandler
+from unibus.model.backup import MANIFEST, RecordsPart
+from unibus.model.sizes import format_size
 from unibus.server.backup.age import decrypt_backup
-from unibus.server.backup.contents import unpack
+from unibus.server.backup.archive import Manifest
+from unibus.server.backup.contents import read_manifest, unpack
 from unibus.server.backup.importer import ImportTarget, import_bus
 from unibus.server.broker.process.temporary import restore_stream
 from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.disk import disk_usage
 from unibus.server.data_dir import BLOBS_DIR, FORMAT_FILE, RESTORING_DIR, STORE_FILE, DataDir
 from unibus.server.services.interfaces import Capacity, StreamState
 from unibus.server.store.blobs.files import FileBlobStore
@@ -130,10 +137,16 @@ async def _restore_into(
 ) -> RestoreSummary:
     unpacked = work_dir / "unpacked"
     unpacked.mkdir(mode=0o700)
-    contents = unpack(await decrypt_backup(path, decrypt_with, unpacked), unpacked, None, progress)
+    if decrypt_with is not None:  # the plaintext and the bus, before the manifest can tell the whole need
+        _require_space(work_dir.parent, 2 * (await asyncio.to_thread(path.stat)).st_size)
+    plaintext = await decrypt_backup(path, decrypt_with, unpacked, progress)
+    need = _estimate_space(read_manifest(plaintext, unpacked))
+    (unpacked / MANIFEST).unlink()
+    _require_space(work_dir.parent, need, written=disk_usage(unpacked))
+    contents = unpack(plaintext, unpacked, None, progress)
     header = contents.manifest.header()
     verified = contents.verified
-    messages = _OfflineMessages(BrokerOptions(work_dir, port=0, binary=nats_server, node=header.node))
+    messages = _OfflineMessages(BrokerOptions(work_dir, port=0, binary=nats_server, node=header.node), progress)
     store = await SqliteStore.open(work_dir / STORE_FILE, synchronous="OFF")  # synced once, before the commit
     try:
         target = ImportTarget(
@@ -166,11 +179,29 @@ async def _restore_into(
     )
 
 
+def _estimate_space(manifest: Manifest) -> int:
+    """Return the bytes of the restored bus and of the temporary copies, without a decrypted file."""
+    # The records are extracted, imported, and then copied for a comparison.
+    parts = sum(3 * part.size if isinstance(part, RecordsPart) else part.size for part in manifest.parts())
+    return parts + manifest.messages().bytes
+
+
+def _require_space(data_dir: Path, size: int, written: int = 0) -> None:
+    """Raise `ConstraintError` unless `size` more bytes fit. The error also counts the bytes already `written`."""
+    free = shutil.disk_usage(data_dir).free
+    if size > free:
+        raise ConstraintError(
+            f"the restore needs at least {format_size(written + size)} on the disk of {data_dir}, which has "
+            f"{format_size(written + free)}: free up disk space, or enlarge the disk"
+        )
+
+
 @dataclass(slots=True)
 class _OfflineMessages:
     """Imports messages through a temporary nats-server. `count` is the number of frames imported."""
 
     options: BrokerOptions
+    progress: ProgressHandler
     count: int = 0
     discontinuities: frozenset[int] = frozenset()
 
@@ -180,7 +211,7 @@ class _OfflineMessages:
 
     async def import_snapshot(self, path: Path, state: StreamState, _source: str, /) -> StreamState:
         try:
-            imported = await restore_stream(self.options, path, state)
+            imported = await restore_stream(self.options, path, state, partial(self.progress, "restoring messages"))
         except BrokerUnavailableError as error:
             raise StorageUnavailableError(f"the messages cannot be restored: {error.message}") from error
         self.count = imported.messages

@@ -24,10 +24,9 @@ async def verify_backup(
     decrypt_with: Path | None = None,
     nats_server: Path | None = None,
     scratch: Path | None = None,
+    restore_messages: bool = SERVER_SUPPORTED,
 ) -> list[Damage]:
     """Run the checks of `restore` on a backup file, continuing past damage where possible.
-
-    On a system that cannot run a node, messages are checked only against their hash.
 
     Args:
         path: The backup.
@@ -35,6 +34,8 @@ async def verify_backup(
         decrypt_with: The private key for an encrypted backup.
         nats_server: The binary that test-restores the messages; by default the installed one.
         scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
+        restore_messages: Restore the messages on trial, which needs a system that can run a node. Otherwise they are
+            checked only against their hash.
 
     Returns:
         The damaged items. If there are none, the backup can be restored.
@@ -48,9 +49,9 @@ async def verify_backup(
     temporary = plaintext_directory(scratch) if decrypt_with else TemporaryDirectory(prefix=".unibus-", dir=scratch)
     with temporary as directory, catch_damage(report, "archive"):
         work_dir = Path(directory)
-        path = await decrypt_backup(path, decrypt_with, work_dir)
+        path = await decrypt_backup(path, decrypt_with, work_dir, progress)
         manifest = Manifest(work_dir / MANIFEST)
-        signature = _extract_for_checks(path, work_dir, progress, report)
+        signature = _extract_for_checks(path, work_dir, progress, report, with_messages=restore_messages)
         with catch_damage(report, "database"):
             bus = manifest.header().bus
             verified = verify(manifest, work_dir / "store.sqlite3", bus, partial(progress, "checking records"), report)
@@ -58,22 +59,22 @@ async def verify_backup(
                 with catch_damage(report, "archive"):
                     check_signer(verified, *signature)
         with catch_damage(report, "messages"):
-            progress("checking messages", 0, None)
             messages = manifest.messages()
-            if SERVER_SUPPORTED:
-                await trial_restore(work_dir / messages.name, stream_state(messages), nats_server)
+            if restore_messages:
+                checked = partial(progress, "checking messages")
+                await trial_restore(work_dir / messages.name, stream_state(messages), nats_server, checked)
     return list({(damage.kind, damage.name): damage for damage in findings}.values())
 
 
 def _extract_for_checks(
-    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
+    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler, *, with_messages: bool
 ) -> tuple[DeviceId, BackupSignature] | None:
     """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
     size = path.stat().st_size
     signature = None
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
-        archive.extract_all(work_dir)
+        archive.extract_all(work_dir, with_messages=with_messages)
         with catch_damage(on_damage, "archive"):
             signature = archive.verify_signature()
     return signature

@@ -17,7 +17,7 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable
-from unibus.server.services.interfaces import Capacity, MessageUsage, StreamState
+from unibus.server.services.interfaces import ByteProgress, Capacity, MessageUsage, StreamState
 from unibus.server.services.limits.reserve import measure_space
 
 
@@ -56,7 +56,7 @@ class StreamAdmin:
         """Return a context in which the stream leaders have verified replicas and must not change."""
         return self._supervisor.running().scrubber.verified_leaders(allow_message_loss=allow_message_loss)
 
-    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+    async def check_snapshot(self, path: Path, state: StreamState, progress: ByteProgress) -> str | None:
         """Trial-restore a snapshot and describe the message loss, if there is any."""
         session = self._supervisor.running()
         current = await rooms_stream.fetch_state(session.conns)
@@ -64,7 +64,7 @@ class StreamAdmin:
             current = state  # the purged padding would excuse the missing frames
         await self._loss_detector.update(session.conns)
         try:
-            restored = await trial_restore(path, state, self._options.binary)
+            restored = await trial_restore(path, state, self._options.binary, progress)
         except UpgradeRequiredError as error:
             raise NodeOutdatedError(f"on node {self._options.node}, {error.message}, or use another node") from error
         if unreadable := describe_unreadable(state, current, restored):

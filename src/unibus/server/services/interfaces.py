@@ -49,6 +49,8 @@ Raising `StorageUnavailableError` prevents the change.
 ReadLatest = Callable[[str, str, Sequence[str]], Awaitable[tuple[list[LatestFrame], int]]]
 """Called with an authorized user, a room and senders. Returns a page of last frames, and how many senders it covers."""
 
+ByteProgress = Callable[[int, int], object]
+"""Called with the bytes that are done, and their total."""
 
 RevokedAccess = tuple[str, str | None]
 """A user and the room that they lost access to, or None for the whole bus."""
@@ -211,7 +213,7 @@ class VerifiableMessages(MessageExporter, Protocol):
             BrokerUnavailableError: A stream leader's replica is not intact, or a leader changed during the block.
         """
 
-    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+    async def check_snapshot(self, path: Path, state: StreamState, progress: ByteProgress) -> str | None:
         """Restore the snapshot at `path` into a temporary nats-server, and compare it with the running stream.
 
         Returns:

@@ -4,13 +4,18 @@ import asyncio
 import json
 import os
 import resource
+import select
 import signal
+import socket
+import socketserver
 import subprocess
+import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
+from yarl import URL
 
 from tests.integration.cli.conftest import UserFactory
 from tests.integration.client.fake_control_plane import serve_control_plane
@@ -71,6 +76,11 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     (restored,) = ada.run_json("restore", "bus.backup", "--data-dir", str(tmp_path / "third"))
     assert (restored["bus"], restored["handle"]) == (backup["bus"], "ada")
     assert "--data-dir" in ada.run_error("restore", "bus.backup", status=2)
+
+
+def test_only_verify_restores_the_messages_again(ada: CliUser) -> None:
+    ada.run_ok("backup", "once.backup", "--nats-server=/bin/false")
+    assert "/bin/false" in ada.run_error("verify", "once.backup", "--nats-server=/bin/false", status=3)
 
 
 def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: RunningBus, ada: CliUser, room: str) -> None:
@@ -141,17 +151,35 @@ def test_killed_restore_can_be_retried(ada: CliUser, tmp_path: Path) -> None:
 
 @contextmanager
 def paused_backup(ada: CliUser, path: Path, *wrapper: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Start a backup, and hold it in its last check for the duration of the block."""
-    gate = path.parent.with_name("gate")
-    server = write_gated_server(gate)
+    """Start a backup through a proxy, which withholds the download for the duration of the block."""
+    held = threading.Event()
+    released = threading.Event()
+    node = URL(ada.environment["UNIBUS_URL"])
+
+    class Forwarder(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with socket.create_connection((node.host, node.port or 0)) as upstream, suppress(ConnectionError):
+                peers = {self.request: upstream, upstream: self.request}
+                while data := (source := select.select(list(peers), [], [])[0][0]).recv(2**16):
+                    if b'"result_bytes"' in data:
+                        held.set()
+                        released.wait()
+                    peers[source].sendall(data)
+
     path.parent.mkdir()
-    command = [*wrapper, str(UNIBUS), "backup", str(path), "--nats-server", str(server)]
-    process = subprocess.Popen(
-        command, env=ada.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    )
-    with gate.open("w"):
-        gate.unlink()
-        yield process
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Forwarder) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever, args=(0.05,)).start()
+        command = [*wrapper, str(UNIBUS), f"--url={node.with_port(proxy.server_address[1])}", "backup", str(path)]
+        process = subprocess.Popen(
+            command, env=ada.environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        )
+        try:
+            assert held.wait(COMMAND_TIMEOUT)
+            yield process
+        finally:
+            released.set()
+            proxy.shutdown()
 
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP])
@@ -172,13 +200,15 @@ def test_backup_under_nohup_survives_sighup(ada: CliUser, tmp_path: Path) -> Non
     assert list_names(path.parent) == ["x.backup"]
 
 
-def test_backup_can_be_repeated_once_it_is_killed(ada: CliUser, tmp_path: Path) -> None:
+def test_backup_can_be_repeated_once_it_is_killed(daemon: RunningBus, ada: CliUser, tmp_path: Path) -> None:
     path = tmp_path / "backups" / "x.backup"
     with paused_backup(ada, path) as process:
         assert "another process is downloading" in ada.run_error("backup", str(path))
         process.kill()
     ada.finish(process)
-    assert list_names(path.parent) == [".x.backup.part", ".x.backup.verify"]
+    assert list_names(path.parent) == [".x.backup.part"]
+    (path.with_name(".x.backup.verify") / "left by a later kill").mkdir(parents=True)
+    wait_until(lambda: "backup" not in list_names(daemon.data_dir))  # once the node has noticed the disconnect
     os.truncate(path.with_name(".x.backup.part"), 2**30)
     (backup,) = ada.run_json("backup", str(path))
     assert list_names(path.parent) == ["x.backup"]

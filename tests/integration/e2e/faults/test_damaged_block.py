@@ -168,7 +168,7 @@ async def test_padding_during_a_backup_does_not_hide_the_damage(data_dir: Path, 
         broker = bus.node.broker
         state = await broker.messages.snapshot(tmp_path / "snapshot")
         await broker.supervisor.running().scrubber.contain_message_damage()
-        problem = await broker.messages.check_snapshot(tmp_path / "snapshot", state)
+        problem = await broker.messages.check_snapshot(tmp_path / "snapshot", state, lambda *_: None)
         assert problem == "1 of 5 stored frames cannot be read"
 
 

@@ -60,7 +60,7 @@ MAX_SUBJECT_TOKENS = 16
 Each token costs nats-server half a kilobyte and a line fits 8,000 tokens, so without a limit a few megabytes of input
 could exhaust its memory.
 """
-_UNLIMITED_BYTES = 1 << 60
+UNLIMITED_BYTES = 1 << 60
 
 
 EXPORTED_SUBJECTS = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
@@ -154,7 +154,7 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) 
     metadata = {}
     if options.records:  # if JetStream reached its own limit, the records would have no leader
         metadata = {"server_metadata": split_store(max_store, options.blob_percent).to_metadata()}
-        max_store = _UNLIMITED_BYTES
+        max_store = UNLIMITED_BYTES
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         # A member can break the route of their account with a malformed signal, so no other account may share it.

@@ -18,7 +18,7 @@ from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUn
 from unibus._util.files import write_new
 from unibus.model.sizes import format_size
 from unibus.server.broker.process import binary
-from unibus.server.broker.process.config import dump_config
+from unibus.server.broker.process.config import UNLIMITED_BYTES, dump_config
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.stale_index import remove_stale_indexes
@@ -26,7 +26,7 @@ from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.snapshots import snapshot
 from unibus.server.broker.system_connections import SystemConnections, connect_core
-from unibus.server.services.interfaces import StreamState
+from unibus.server.services.interfaces import ByteProgress, StreamState
 
 # Failures are raised. Log lines would only clutter the command's output.
 NULL_LOGGER = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
@@ -100,17 +100,21 @@ async def temporary_nats(options: BrokerOptions, run_dir: Path) -> AsyncIterator
         yield TemporaryNats(conns, address, keys)
 
 
-async def restore_stream(options: BrokerOptions, path: Path, state: StreamState) -> StreamState:
+async def restore_stream(
+    options: BrokerOptions, path: Path, state: StreamState, progress: ByteProgress = lambda *_: None
+) -> StreamState:
     """Restore the snapshot at `path` into a new store and return the stream's state.
 
     The caller syncs the result to disk. Errors are those of `temporary_nats` and `snapshot.load`.
     """
     options.store_dir.mkdir(mode=0o700)
     async with temporary_nats(options, options.run_dir) as temporary:
-        return await snapshot.load(temporary.conns, path, state, options)
+        return await snapshot.load(temporary.conns, path, state, options, progress=progress)
 
 
-async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:
+async def trial_restore(
+    path: Path, state: StreamState, executable: Path | None, progress: ByteProgress = lambda *_: None
+) -> StreamState:
     """Run `restore_stream` in a temporary directory beside the snapshot at `path`, and discard the result."""
     free = shutil.disk_usage(path.parent).free
     if state.bytes > free:  # a small file can declare any size
@@ -120,7 +124,7 @@ async def trial_restore(path: Path, state: StreamState, executable: Path | None)
     directory = path.with_name("test-restore")
     directory.mkdir(mode=0o700)
     try:
-        return await restore_stream(BrokerOptions(directory, port=0, binary=executable), path, state)
+        return await restore_stream(BrokerOptions(directory, port=0, binary=executable), path, state, progress)
     finally:
         await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
@@ -133,7 +137,8 @@ def _render(options: BrokerOptions, keys: BrokerKeys, port: int) -> str:
             "port": port,
             "logtime": False,
             "max_payload": options.max_payload,
-            "jetstream": {"store_dir": options.store_dir},
+            # The callers check the space. By default, nats-server would use only three quarters of what is free.
+            "jetstream": {"store_dir": options.store_dir, "max_file_store": UNLIMITED_BYTES},
             "system_account": "SYS",
             "accounts": {
                 "SYS": {"users": [{"nkey": keys.system.public}]},

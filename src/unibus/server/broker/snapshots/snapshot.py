@@ -6,6 +6,7 @@ Memory use is constant, because each chunk is acknowledged only after it is writ
 import asyncio
 import contextlib
 import json
+import os
 import re
 import shutil
 from dataclasses import replace
@@ -24,7 +25,7 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.snapshots.snapshot_check import ARCHIVE_VERSION, SUBJECT_DELIMITER, check_snapshot
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections, parse_minor_version
-from unibus.server.services.interfaces import StreamState
+from unibus.server.services.interfaces import ByteProgress, StreamState
 
 CHUNK_BYTES = 128 * 1024
 CHUNK_TIMEOUT = 60.0
@@ -81,7 +82,13 @@ async def _receive_chunk(conns: SystemConnections, chunks: Subscription) -> Msg:
 
 
 async def load(
-    conns: SystemConnections, path: Path, state: StreamState, options: BrokerOptions, *, subject: str = STORED
+    conns: SystemConnections,
+    path: Path,
+    state: StreamState,
+    options: BrokerOptions,
+    *,
+    subject: str = STORED,
+    progress: ByteProgress = lambda *_: None,
 ) -> StreamState:
     """Create the stream from a snapshot and return its state. Its settings come from `options`, not the snapshot.
 
@@ -110,7 +117,7 @@ async def load(
         case _:
             raise BrokerUnavailableError("invalid STREAM.RESTORE response from nats-server")
     with path.open("rb") as file:
-        result = await _upload(conns, target, file)
+        result = await _upload(conns, target, file, progress)
     match result:
         case {"error": {"err_code": code, "description": str(reason)}} if (
             code == _ERR_INSUFFICIENT_STORAGE or _DISK_FULL.search(reason)
@@ -168,11 +175,13 @@ async def _wait_for_state(conns: SystemConnections, state: StreamState) -> Strea
     return actual
 
 
-async def _upload(conns: SystemConnections, target: str, file: BinaryIO) -> dict[str, object]:
+async def _upload(conns: SystemConnections, target: str, file: BinaryIO, progress: ByteProgress) -> dict[str, object]:
+    size = os.fstat(file.fileno()).st_size
     try:
         while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
             if await send_chunk(conns, target, chunk, CHUNK_TIMEOUT):
                 raise BackupInvalidError("nats-server cannot read the message snapshot")
+            progress(file.tell(), size)
         result = json.loads(await send_chunk(conns, target, b"", RESTORE_TIMEOUT))
     except (nats.errors.Error, TimeoutError, ValueError) as error:
         raise BrokerUnavailableError("the message import into nats-server was interrupted") from error

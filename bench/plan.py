@@ -51,6 +51,7 @@ class Plan:
     spooled_lines: int = 100_000
     large_store_megabytes: int = 2000
     large_store_idle_seconds: float = 180.0
+    backup_store_megabytes: int = 1000
 
 
 QUICK = Plan(
@@ -97,4 +98,5 @@ QUICK = Plan(
     spooled_lines=10_000,
     large_store_megabytes=120,
     large_store_idle_seconds=0.0,
+    backup_store_megabytes=120,
 )

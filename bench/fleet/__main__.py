@@ -13,6 +13,7 @@ import structlog
 import uvloop
 
 from bench.fleet.actions import ACTIONS, run_actions
+from bench.fleet.nights import run_nights
 from bench.fleet.soak import run_soak
 from bench.fleet.store import MACHINES
 from bench.fleet.week import run_week
@@ -21,6 +22,11 @@ from bench.support.processes import raise_open_file_limit
 _machines_option = click.option(
     "--machines", type=click.IntRange(0, len(MACHINES)), default=len(MACHINES), help="Machines that send meanwhile."
 )
+_cgroup_option = click.option(
+    "--cgroup",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="Run the server in this cgroup, for example to limit its memory.",
+)
 _logs_option = click.option(
     "--logs", type=click.Path(path_type=Path, file_okay=False, exists=True), help="Copy the logs to this directory."
 )
@@ -28,7 +34,7 @@ _logs_option = click.option(
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 def main() -> None:
-    """Measure a fleet's node. The data goes to $TMPDIR. Except in `week`, the disk is a simulated slow one."""
+    """Measure a fleet's node. The data goes to $TMPDIR. `soak` and `actions` simulate a slow disk."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     raise_open_file_limit()
@@ -61,17 +67,24 @@ def actions(names: tuple[str, ...], megabytes: int, machines: int, logs: Path | 
 
 @main.command()
 @click.option("--megabytes", type=click.IntRange(1000), default=23_000, help="The size of the store.")
-@click.option(
-    "--cgroup",
-    type=click.Path(path_type=Path, file_okay=False, exists=True),
-    help="Run the server in this cgroup, for example to limit its memory.",
-)
+@_cgroup_option
 @_machines_option
 @_logs_option
 def week(megabytes: int, cgroup: Path | None, machines: int, logs: Path | None) -> None:
     """Run a whole server with a week of reports on the real disk: read old messages, restart, and kill -9."""
     with _temporary_directory(logs) as directory:
         uvloop.run(run_week(directory, megabytes, machines, cgroup))
+
+
+@main.command()
+@click.option("--megabytes", type=click.IntRange(200), default=23_000, help="The size of the store.")
+@_cgroup_option
+@_machines_option
+@_logs_option
+def nights(megabytes: int, cgroup: Path | None, machines: int, logs: Path | None) -> None:
+    """Take three nightly backups of a week of reports on the disk of $TMPDIR, and restore the last backup."""
+    with _temporary_directory(logs) as directory:
+        uvloop.run(run_nights(directory, megabytes, machines, cgroup))
 
 
 @contextmanager

@@ -91,7 +91,7 @@ async def run_week(directory: Path, megabytes: int, machines: int, cgroup: Path 
         try:
             await build_store(server, megabytes, real_seconds=REAL_SECONDS, dormant_rooms=[*ACTIONS, ALERT_ROOM])
             token = await server.set_up(ALERT_ROOM)
-            _drop_page_cache(server.data)
+            drop_page_cache(server.data)
             await server.serve()
             await server.wait_loaded()
             await asyncio.to_thread(server.server.wait_healthy, "node", "gateway", "interface")
@@ -131,7 +131,7 @@ async def _measure_actions(server: WholeServer, rooms: DormantRooms) -> None:
                 f"{action.label}: {cost.seconds:.1f} s, {cost.megabytes_read:,.0f} MB read, "
                 f"longest send {cost.longest_send:.2f} s"
             )
-    stopwatch.report(_describe_memory(server))
+    stopwatch.report(describe_memory(server))
 
 
 async def _measure_start(
@@ -150,7 +150,7 @@ async def _measure_start(
             await server.wait_loaded()
             stopwatch.report(f"loaded, after reading {count_bytes_read(server.data) / MEGABYTE:,.0f} MB")
         stopwatch.report(f"longest delay of a new message {longest(delays):.2f} s; /healthz: {dict(states)}")
-    stopwatch.report(_describe_memory(server))
+    stopwatch.report(describe_memory(server))
 
 
 async def _read_old_history(url: str, age: int, stopwatch: Stopwatch) -> None:
@@ -202,13 +202,13 @@ async def _count_states(server: WholeServer) -> AsyncIterator[Counter[str]]:
         await cancel_tasks(poller)
 
 
-def _describe_memory(server: WholeServer) -> str:
+def describe_memory(server: WholeServer) -> str:
     nats_server = peak_memory_bytes(nats_server_pid(server.data)) / MEGABYTE
     daemon = peak_memory_bytes(daemon_pid(server.data)) / MEGABYTE
     return f"peak memory since the start: nats-server {nats_server:,.0f} MB, daemon {daemon:,.0f} MB"
 
 
-def _drop_page_cache(directory: Path) -> None:
+def drop_page_cache(directory: Path) -> None:
     """The pages that building the store has cached would not count towards the server's memory limit."""
     for path in directory.rglob("*.blk"):
         with path.open("rb") as file:

@@ -23,16 +23,18 @@ _LOG_TO_STDERR = 'exec "$0" "$@" >&2'
 class WholeServer(Node):
     """`start` runs the node alone, and `serve` runs the whole server, in `cgroup` if there is one.
 
-    The server takes no backup, because `age` is not on its PATH. A backup would need several times the store's space.
+    Unless the server `takes_backups`, `age` is not on its PATH, so that no backup disturbs a measurement.
     """
 
-    def __init__(self, directory: Path, push_service: PushService, cgroup: Path | None) -> None:
+    def __init__(
+        self, directory: Path, push_service: PushService, cgroup: Path | None, *, takes_backups: bool = False
+    ) -> None:
         self.server = Server(make_directory(directory) / "home")
         super().__init__(directory, ports=(self.server.ports.node, self.server.ports.nats))
         self.server.shell.environment["UNIBUS_DATA_DIR"] = str(self.data)
-        self._prefix = ["/bin/sh", "-c", _JOIN_CGROUP, str(cgroup)] if cgroup else []
+        self.prefix = ["/bin/sh", "-c", _JOIN_CGROUP, str(cgroup)] if cgroup else []
         self._environment = self.server.shell.environment | {
-            "PATH": str(_link_caddy(directory / "bin")),
+            "PATH": os.environ["PATH"] if takes_backups else str(_link_caddy(directory / "bin")),
             "UNIBUS_UI_FLAGS": f"--push-service={push_service.url}",
             "SSL_CERT_FILE": str(push_service.ca),
         }
@@ -56,7 +58,7 @@ class WholeServer(Node):
         shell = self.server.shell
         self._starts += 1
         log = self.directory / f"serve-{self._starts}.log"
-        command = [*self._prefix, "/bin/sh", "-c", _LOG_TO_STDERR, str(shell.program), "serve"]
+        command = [*self.prefix, "/bin/sh", "-c", _LOG_TO_STDERR, str(shell.program), "serve"]
         self.process = await self._stack.enter_async_context(run_process(command, log, shell.home, self._environment))
         await wait_first(self._wait_ready(), self.process.wait())
         if self.process.returncode is not None:

@@ -31,6 +31,7 @@ ROWS = {
     28: ["retention"],
     29: ["spool"],
     30: ["dormant_rooms"],
+    32: ["backup"],
 }
 # --quick runs these only if --rows names them.
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30}
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 32}

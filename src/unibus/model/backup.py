@@ -103,12 +103,13 @@ class RecordsPart(StrictModel):
 
 
 class LogHead(StrictModel):
-    """Manifest line for the head of one log."""
+    """Manifest line for the head of one log. `messages_omitted` marks a room whose messages the backup leaves out."""
 
     kind: Literal["head"] = "head"
     log: Annotated[str, Field(max_length=512)]
     sequence: Annotated[int, Field(ge=1, le=MAX_SIZE)]
     hash: Digest
+    messages_omitted: bool = Field(default=False, exclude_if=lambda omitted: not omitted)
 
 
 BackupPart = MessagesPart | BlobPart | RecordsPart

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.node.test_backup import list_names
+from tests.integration.e2e.backup.test_omitted_rooms import create_room
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
@@ -21,10 +23,14 @@ from tests.support.polling import eventually
 from tests.system.chaos.network import mounted
 from unibus import Client, Room
 from unibus._machine.disk_reserve import reserve_size
+from unibus._machine.omitted_rooms import OmittedRooms
+from unibus._util.tasks import for_each
 from unibus.client._config.identity_file import save_identity
 from unibus.errors import ConstraintError
 from unibus.ops.backups import nightly
 from unibus.ops.backups.nights import BUS, list_times
+from unibus.server.backup.restore import restore
+from unibus.server.backup.verify_file import verify_backup
 from unibus.server.broker.ingest.quota import users_over_disk_quota
 from unibus.server.services.limits.reserve import Space
 
@@ -47,7 +53,7 @@ def key(tmp_path: Path) -> Path:
 
 
 def read_recipient(key: Path) -> str:
-    return re.findall(r"age1\w+", key.read_text())[0]
+    return str(re.findall(r"age1\w+", key.read_text())[0])
 
 
 def leave_free(disk: Path, size: int) -> None:
@@ -93,7 +99,7 @@ class Host:
 @asynccontextmanager
 async def run_host(disk: Path, key: Path) -> AsyncIterator[Host]:
     (disk / "backups").mkdir()
-    job = nightly.Job(disk / "backups", [read_recipient(key)], keep=30, scratch=disk)
+    job = nightly.Job(disk / "backups", [read_recipient(key)], keep=30, root=disk, scratch=disk)
     flags = ["--write-rate-per-user=0"]
     async with run_bus(disk / "node", *flags, users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
         yield Host(disk, bus, ada, job)
@@ -142,10 +148,52 @@ async def test_commands_check_their_disks_first(small_disk: Path, key: Path, tmp
         assert "needs at least 12" in error
         await asyncio.to_thread(ada.run_ok, "backup", "bus.age", encrypt)  # one copy is enough
 
-    restore = ("restore", "bus.age", decrypt, f"--data-dir={small_disk / 'restored'}")
-    assert "the restore needs at least 16" in ada.run_error(*restore)
+    command = ("restore", "bus.age", decrypt, f"--data-dir={small_disk / 'restored'}")
+    assert "the restore needs at least 16" in ada.run_error(*command)
     leave_free(small_disk, 20 * MIB)
-    assert "the restore needs at least 24" in ada.run_error(*restore)
+    assert "the restore needs at least 24" in ada.run_error(*command)
     assert list_names(small_disk) == ["filler"]
     leave_free(small_disk, 26 * MIB)
-    ada.run_ok(*restore)
+    ada.run_ok(*command)
+
+
+async def test_nights_leave_out_reports_until_there_is_space_again(small_disk: Path, key: Path) -> None:
+    async def verify_latest() -> list[str]:
+        report = await verify_backup(host.list_backups()[-1], progress=lambda *_: None, decrypt_with=key)
+        assert (report.damage, report.omitted_rooms) == ([], OmittedRooms.load(small_disk).names)
+        return list(report.omitted_rooms.values())
+
+    async with run_host(small_disk, key) as host:
+        fleet = await create_room(host.ada, "fleet")
+        await fill_room(fleet, STORE_MIB)
+        await (await create_room(host.ada, "alerts")).send("disk full")
+        host.add_old_backups(3, MIB)
+        leave_free(small_disk, RESERVE + 60 * MIB)
+        assert await host.back_up() > RESERVE + 55 * MIB
+        assert await verify_latest() == ["fleet"]
+        assert host.output[-1].endswith("waiting jobs and open alerts of fleet")
+        assert len(host.list_backups()) == 4
+
+        leave_free(small_disk, RESERVE + 140 * MIB)  # enough for a night that follows a complete night
+        await host.back_up()
+        assert await verify_latest() == ["fleet"]
+        leave_free(small_disk, RESERVE + 230 * MIB)
+        await host.back_up()
+        assert await verify_latest() == []
+
+
+@pytest.mark.slow
+async def test_300_short_lived_rooms(small_disk: Path, key: Path, tmp_path: Path) -> None:
+    async def add_room(number: int) -> None:
+        room = await create_room(host.ada, f"machine-{number}")
+        await room.send(os.urandom(100_000))
+
+    async with run_host(small_disk, key) as host:
+        await for_each(add_room, range(300), 16)
+        leave_free(small_disk, RESERVE + 45 * MIB)
+        await host.back_up()
+    summary = await restore(
+        host.list_backups()[-1], tmp_path / "new", decrypt_with=key, nats_server=None, clock=time.time, progress=print
+    )
+    assert 260 < len(summary.omitted_rooms) < 300  # more than a JSON array in a request could list
+    assert (summary.rooms, summary.messages) == (300, 300 - len(summary.omitted_rooms))

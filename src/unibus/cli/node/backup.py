@@ -44,7 +44,7 @@ def command(cli: CliContext, file: Path, recipients: tuple[str, ...], *, allow_m
     with progress_bar() as progress:
         backup = BusBackup(cli.connect, progress, allow_message_loss=allow_message_loss)
         saving = backup.save_encrypted(file, recipients) if recipients else backup.save(file)
-        bus_id, size = run_with_cleanup(saving)
+        bus_id, size, _ = run_with_cleanup(saving)
     cli.print_result(
         {"bus": bus_id, "path": str(file), "bytes": size}, f"wrote {sanitize(str(file))}, {format_size(size)}"
     )

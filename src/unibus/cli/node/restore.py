@@ -5,11 +5,12 @@ from pathlib import Path
 
 import click
 
+from unibus._machine.omitted_rooms import describe_omission
 from unibus._util.files import shell_quote
 from unibus._util.platforms import require_server_support
 from unibus.cli.context import CliContext, data_dir_option, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.node.verify import decrypt_option
-from unibus.cli.output import examples, local_time
+from unibus.cli.output import examples, local_time, print_note
 from unibus.cli.progress import progress_bar
 
 
@@ -40,6 +41,8 @@ def command(cli: CliContext, file: Path, data_dir: Path, decrypt_with: Path | No
                 file, data_dir, decrypt_with=decrypt_with, nats_server=nats_server, clock=time.time, progress=progress
             )
         )
+    if summary.omitted_rooms:
+        print_note(f"warning: this backup {describe_omission(summary.omitted_rooms.values())}")
     created_at = local_time(summary.at)
     cli.print_result(
         {
@@ -51,6 +54,7 @@ def command(cli: CliContext, file: Path, data_dir: Path, decrypt_with: Path | No
             "records": summary.records,
             "messages": summary.messages,
             "blobs": summary.blobs,
+            "omitted_rooms": summary.omitted_rooms,
             "data_dir": str(data_dir),
         },
         f"restored bus {summary.bus}",

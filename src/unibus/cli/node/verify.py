@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 
 from unibus._errors import BackupInvalidError, CheckIncompleteError, DataDamagedError
+from unibus._machine.omitted_rooms import describe_omission
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, format_table, print_note
@@ -44,7 +45,7 @@ def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nat
     if backup is None and decrypt_with is not None:
         raise click.UsageError("--decrypt-with needs a BACKUP to decrypt")
     try:
-        report = _check(cli, backup, decrypt_with, nats_server)
+        report, omitted_rooms = _check(cli, backup, decrypt_with, nats_server)
     except (BackupInvalidError, DataDamagedError):
         raise
     except UnibusError as error:
@@ -55,7 +56,11 @@ def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nat
         for item in items
     ]
     lines = format_table(("result", "kind", "name", "problem"), rows) if rows else ["no damage found"]
-    cli.print_result({"ok": report.ok, **report.model_dump()}, *lines)
+    result = {"ok": report.ok, **report.model_dump()}
+    if omitted_rooms:
+        result["omitted_rooms"] = omitted_rooms
+        lines.append(f"this backup {describe_omission(omitted_rooms.values())}")
+    cli.print_result(result, *lines)
     if count := len(report.damage):
         advice = "use another backup" if backup else "keep your backups, and see docs/how-to/backup-and-restore.md"
         raise DataDamagedError(f"found {count} damaged item{'s' if count > 1 else ''}: {advice}")
@@ -70,18 +75,21 @@ def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nat
         raise CheckIncompleteError("found no damage, but could not check everything: try again when all nodes are up")
 
 
-def _check(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats_server: Path | None) -> DamageReport:
+def _check(
+    cli: CliContext, backup: Path | None, decrypt_with: Path | None, nats_server: Path | None
+) -> tuple[DamageReport, dict[str, str]]:
+    """Return the report, and by id the names of the rooms that a backup leaves out."""
     with progress_bar() as progress:
         if backup is None:
-            return cli.run_with_client(lambda client: client.admin.verify_storage(progress=progress))
+            return cli.run_with_client(lambda client: client.admin.verify_storage(progress=progress)), {}
         from unibus.server.backup.archive import NO_SIGNATURE
         from unibus.server.backup.verify_file import verify_backup
 
-        damage = run_with_cleanup(
+        damage, omitted_rooms = run_with_cleanup(
             verify_backup(backup, progress=progress, decrypt_with=decrypt_with, nats_server=nats_server)
         )
         if not SERVER_SUPPORTED:
             print_note("messages were checked by hash only: to test restoring them, run this command on 64-bit Linux")
         # A backup that was edited and stripped of its signature looks like an export, so neither may pass.
         unsigned = [item for item in damage if item.detail == NO_SIGNATURE]
-        return DamageReport(damage=[item for item in damage if item not in unsigned], unchecked=unsigned)
+        return DamageReport(damage=[item for item in damage if item not in unsigned], unchecked=unsigned), omitted_rooms

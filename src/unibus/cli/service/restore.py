@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from unibus._machine.omitted_rooms import describe_omission
 from unibus.cli.context import run, run_with_cleanup
 from unibus.cli.output import format_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
@@ -43,6 +44,8 @@ def restore_files(restore: HostRestore, report: Callable[[str], None], *, yes: b
         with progress_bar() as progress:
             bus = run_with_cleanup(restore.restore_bus(progress))
         report(f"restored bus {bus.bus}, backed up {format_time(bus.at)} by {bus.handle} ({bus.user})")
+        if bus.omitted_rooms:
+            print_note(f"warning: this backup {describe_omission(bus.omitted_rooms.values())}")
     restore.write_files()
     if bus:
         restore.announce_restore(bus)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import unibus
 from unibus._machine.backup_status import MAX_BACKUP_AGE, BackupStatus
+from unibus._machine.omitted_rooms import OmittedRooms, describe_omission
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_note
 from unibus.errors import NotFoundError
@@ -53,6 +54,8 @@ def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[
         if state not in {"running", "scheduled", "stopped"}:
             detail = unit.status or "; ".join([*problems, service.log_hint])
             notes.append(f"{service.name}: {'run unibus service upgrade' if state == 'outdated' else detail}")
+        if service.kind in {"server", "backup"} and (omitted := OmittedRooms.load(manager.root).names):
+            notes.append(f"{service.name}: to fit on the disk, the last backup {describe_omission(omitted.values())}")
         if caddy.is_outdated(service):
             advice = "repeat this service's unibus service install command"
             notes.append(f"{service.name}: Caddy's configuration is outdated: {advice}")

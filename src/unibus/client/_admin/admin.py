@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
@@ -13,7 +13,7 @@ from yarl import URL
 
 from unibus._errors import InviteUnknownError
 from unibus._remedies import Advice, Remedy
-from unibus.client._admin.backup import fetch_backup, verify_node
+from unibus.client._admin.backup import Check, fetch_backup, fetch_room_sizes, verify_node
 from unibus.client._admin.usage import ConnectionReport, RoomUsage, fetch_connections, fetch_room_usage
 from unibus.client._context import ClientContext
 from unibus.client._http.health import NodeHealth, check_node
@@ -25,6 +25,7 @@ from unibus.crypto.heads import Head
 from unibus.crypto.identity import check_card_version, read_card
 from unibus.crypto.invites import InviteToken
 from unibus.errors import InvalidInputError
+from unibus.model.api.backup import RoomSizes
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (
@@ -423,3 +424,15 @@ class Admin:
             ConstraintError: The node is still running.
         """
         await self._context.api.remove_peer(node)
+
+
+async def measure_backup_rooms(admin: Admin) -> RoomSizes:
+    """Ask the node which rooms a backup could leave out, and what they store."""
+    return await fetch_room_sizes(admin._context)  # noqa: SLF001 - a method would be public API
+
+
+async def fetch_partial_backup(
+    admin: Admin, path: Path, omitted: Sequence[str], progress: ProgressHandler, check: Check
+) -> int:
+    """Like `Admin.backup`, without the messages of the short-lived rooms whose ids are in `omitted`."""
+    return await fetch_backup(admin._context, path, progress, omitted=omitted, check=check)  # noqa: SLF001 - as above

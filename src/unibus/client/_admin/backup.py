@@ -8,7 +8,8 @@ import asyncio
 import hashlib
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
@@ -20,8 +21,10 @@ from yarl import URL
 from unibus._errors import UnreachableError
 from unibus._util.partial_files import close_on_windows, create_atomically, write_error
 from unibus.client._context import ClientContext
+from unibus.client._http.api import JSON_HEADERS
 from unibus.client._http.session import MAX_RESPONSE_BYTES
-from unibus.errors import VerificationError
+from unibus.errors import NotFoundError, VerificationError
+from unibus.model.api.backup import PartialBackupRequest, RoomSizes
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.problem import from_embedded_problem
 from unibus.model.api.progress import ProgressEvent
@@ -32,6 +35,7 @@ READ_SIZE = 2**20
 STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 """There is no total timeout. A read timeout is enough, because the node reports progress several times per second."""
 Model = TypeVar("Model", bound=Response)
+Check = Callable[[Path], Awaitable[None]]
 
 
 async def verify_node(context: ClientContext, progress: ProgressHandler) -> DamageReport:
@@ -40,19 +44,34 @@ async def verify_node(context: ClientContext, progress: ProgressHandler) -> Dama
         return await read_result(response, DamageReport, progress)
 
 
+async def fetch_room_sizes(context: ClientContext) -> RoomSizes:
+    """Return the sizes of the rooms that a backup could leave out. A node before 0.8 can leave out none."""
+    try:
+        async with context.api.stream("GET", URL("/v1/backup/rooms"), timeout=STREAM_TIMEOUT) as response:
+            return await read_result(response, RoomSizes, lambda *_: None)
+    except NotFoundError:
+        return RoomSizes(short_lived={}, other_bytes=0)
+
+
 async def fetch_backup(
     context: ClientContext,
     path: Path,
     progress: ProgressHandler,
     *,
     allow_message_loss: bool = False,
-    check: Callable[[Path], Awaitable[None]] | None = None,
+    omitted: Sequence[str] = (),
+    check: Check | None = None,
 ) -> int:
     """Download and sign a backup, create `path` atomically, and return the file's size in bytes."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
+    if omitted:
+        body = PartialBackupRequest(omit=" ".join(omitted)).model_dump_json().encode()
+        request = context.api.stream("POST", url, body, JSON_HEADERS, timeout=STREAM_TIMEOUT)
+    else:
+        request = context.api.stream("GET", url, timeout=STREAM_TIMEOUT)
     async with create_atomically(path) as (file, partial):
         with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:
-            await _receive(context, url, buffered, path, progress)
+            await _receive(context, request, buffered, path, progress)
             size = buffered.tell()
         close_on_windows(file)
         if check is not None:
@@ -60,11 +79,17 @@ async def fetch_backup(
     return size
 
 
-async def _receive(context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: ProgressHandler) -> None:
+async def _receive(
+    context: ClientContext,
+    request: AbstractAsyncContextManager[aiohttp.ClientResponse],
+    file: BinaryIO,
+    path: Path,
+    progress: ProgressHandler,
+) -> None:
     hasher = hashlib.sha256()
     tail = b""
     received_bytes = 0
-    async with context.api.stream("GET", url, timeout=STREAM_TIMEOUT) as response:
+    async with request as response:
         size = await read_progress(response, progress)
         async for block in response.content.iter_chunked(READ_SIZE):
             # Hold back the end-of-archive marker, because the signature goes before it.

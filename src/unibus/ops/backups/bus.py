@@ -8,10 +8,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from unibus import Client
 from unibus._errors import BackupInvalidError
 from unibus._util.partial_files import create_atomically, plaintext_directory, watch_size
+from unibus.client._admin.admin import fetch_partial_backup
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.model.api.damage import ProgressHandler
 from unibus.model.sizes import format_size
@@ -23,6 +25,14 @@ _SNAPSHOT_RATIO = 0.75
 """The least size of a snapshot, relative to the stored messages. Only their subjects and headers can be compressed."""
 
 
+class SavedBackup(NamedTuple):
+    """The bus's id, the file's size in bytes, and by id the names of the rooms that the file leaves out."""
+
+    bus: str
+    size: int
+    omitted: dict[str, str]
+
+
 @dataclass(frozen=True, slots=True)
 class BusBackup:
     """Takes a verified backup of a running bus.
@@ -32,48 +42,59 @@ class BusBackup:
         progress: Called with each stage's progress.
         allow_message_loss: Whether to take the backup even if the node has lost messages.
         checks_space: Whether to estimate the file's size first, and refuse a disk that is too small.
+        omitted: The ids of short-lived rooms whose messages to leave out. Lost messages are then never allowed.
     """
 
     connect: Connect
     progress: ProgressHandler = lambda *_: None
     allow_message_loss: bool = False
     checks_space: bool = True
+    omitted: Sequence[str] = ()
 
-    async def save(self, file: Path) -> tuple[str, int]:
-        """Write the backup to `file`, and return the bus's id and the file's size in bytes."""
+    async def save(self, file: Path) -> SavedBackup:
+        """Write the backup to `file`."""
         return await self._download(file, file.parent, None)
 
-    async def save_encrypted(
-        self, file: Path, recipients: Sequence[str], scratch: Path | None = None
-    ) -> tuple[str, int]:
-        """Write the backup to `file`, encrypted with age, and return the bus's id and the file's size in bytes.
+    async def save_encrypted(self, file: Path, recipients: Sequence[str], scratch: Path | None = None) -> SavedBackup:
+        """Write the backup to `file`, encrypted with age.
 
         Until it is encrypted, the plaintext is stored in `scratch`, which defaults to $TMPDIR.
         """
         await age.check_recipients(recipients)
         async with create_atomically(file) as (output, unfinished):
             with plaintext_directory(scratch) as directory:
-                bus_id, size = await self._download(directory / "backup", file.parent, directory.parent)
-                async with watch_size(unfinished, "encrypting", size, self.progress):
+                saved = await self._download(directory / "backup", file.parent, directory.parent)
+                async with watch_size(unfinished, "encrypting", saved.size, self.progress):
                     await age.encrypt(directory / "backup", output, recipients)
-            return bus_id, unfinished.stat().st_size
+            return saved._replace(size=unfinished.stat().st_size)
 
-    async def _download(self, file: Path, destination: Path, scratch: Path | None) -> tuple[str, int]:
+    async def _download(self, file: Path, destination: Path, scratch: Path | None) -> SavedBackup:
         """Download the plaintext to `file`. `destination` is the result's directory, and `scratch` the plaintext's."""
+        omitted: dict[str, str] = {}
+
+        async def check(download: Path) -> None:
+            omitted.update(await self._check(download))
+
         async with self.connect() as client:
             self.progress("waiting for the node", 0, None)
             if self.checks_space:
                 _require_space(await _estimate_size(client), destination, scratch)
-            size = await client.admin.backup(
-                file, progress=self.progress, allow_message_loss=self.allow_message_loss, check=self._check
-            )
-            return client.id, size
+            if self.omitted:
+                size = await fetch_partial_backup(client.admin, file, self.omitted, self.progress, check)
+            else:
+                size = await client.admin.backup(
+                    file, progress=self.progress, allow_message_loss=self.allow_message_loss, check=check
+                )
+            return SavedBackup(client.id, size, omitted)
 
-    async def _check(self, download: Path) -> None:
+    async def _check(self, download: Path) -> dict[str, str]:
+        """Verify the download, and return the rooms that it leaves out."""
         with _scratch_directory(download) as scratch:
-            damage = await verify_backup(download, progress=self.progress, scratch=scratch, restore_messages=False)
-        if damage:
-            raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
+            result = await verify_backup(download, progress=self.progress, scratch=scratch, restore_messages=False)
+        if result.damage:
+            detail = result.damage[0].detail
+            raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {detail}")
+        return result.omitted_rooms
 
 
 async def _estimate_size(client: Client) -> int:

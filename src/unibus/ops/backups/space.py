@@ -1,15 +1,22 @@
-"""Works out how much space a nightly backup needs on each disk."""
+"""Works out how much space a nightly backup needs on each disk, and which rooms it must leave out to fit."""
 
 import shutil
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 from unibus._machine.disk_reserve import low_space_threshold, reserve_size
+from unibus.model.api.backup import RoomSizes
 from unibus.ops.backups import nights
 from unibus.ops.backups.nights import BUS
 from unibus.server.broker.stream.disk import FREE_SPACE_DIVISOR, disk_usage
 from unibus.server.data_dir import MESSAGES_DIR, backup_space, measure_messages
+
+MAX_SHORT_LIVED_BYTES = 10**9
+"""What a backup keeps of the short-lived rooms once it leaves any out, so that there is space for many such backups."""
+RETURN_MARGIN = 1.25
+"""A room returns only with this much more space than it needs. Otherwise the nights would alternate."""
 
 
 class BusSize(NamedTuple):
@@ -67,13 +74,42 @@ class Disk:
         encryption = plaintext + encrypted
         return max(trial_restore, download, encryption) + self.reserve
 
-    def estimate_headroom(self, messages: int) -> int:
-        """Return the further space with which the message quota refuses nobody, even if one user sent `messages`.
+    def estimate_headroom(self, sender_bytes: int) -> int:
+        """Return the further space with which the message quota accepts a user who has stored `sender_bytes`.
 
         The quota applies only while space is low, and only to a user who has stored more than is still free.
         """
         low_space = low_space_threshold(self.total) + self.total // FREE_SPACE_DIVISOR
-        return min(messages, low_space) if self.has_node else 0
+        return min(sender_bytes, low_space) if self.has_node else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A backup that could be taken.
+
+    Attributes:
+        omitted: The ids of the rooms whose messages it leaves out.
+        returning: The bytes of the rooms that it keeps, and that the last backup left out.
+    """
+
+    size: BusSize
+    omitted: tuple[str, ...] = ()
+    returning: int = 0
+
+    @property
+    def margin(self) -> float:
+        """The factor by which the plan must stay below each limit."""
+        return RETURN_MARGIN if self.returning else 1
+
+    def fits(self, disks: Sequence[Disk], sender_bytes: int) -> bool:
+        """Return whether the backup fits, and leaves space for a user who has stored `sender_bytes`."""
+        for disk in disks:
+            need = disk.estimate_need(self.size) + disk.estimate_headroom(sender_bytes)
+            if disk.has_backups:
+                need += self.returning  # the next night cannot delete this backup, and must fit beside it
+            if need * self.margin > disk.available:
+                return False
+        return True
 
 
 def measure_bus(data_dir: Path, directory: Path) -> BusSize:
@@ -104,3 +140,34 @@ def measure_disks(data_dir: Path, scratch: Path, directory: Path, keep: int) -> 
             has_backups=has_backups,
         )
     return list(disks.values())
+
+
+def plan_backup(size: BusSize, disks: Sequence[Disk], rooms: RoomSizes, previous: Container[str]) -> Plan:
+    """Return the plan that leaves out the fewest rooms, and fits. If no plan fits, return the smallest.
+
+    A plan that may make the node refuse a sender is used only if every plan would. `previous` has the rooms that the
+    last backup left out.
+    """
+    plans = list(_list_plans(size, rooms, previous))
+    for sender_bytes in (size.messages, 0):
+        for plan in plans:
+            if plan.fits(disks, sender_bytes):
+                return plan
+    return plans[-1]
+
+
+def _list_plans(size: BusSize, rooms: RoomSizes, previous: Container[str]) -> Iterator[Plan]:
+    """Yield the complete backup, and then leave out one more room at a time: the `previous` first, and the largest."""
+    sizes = rooms.short_lived
+    returning = sum(sizes[room] for room in sizes if room in previous)
+    yield Plan(size, (), returning)
+
+    omitted: tuple[str, ...] = ()
+    kept = sum(sizes.values())
+    for room in sorted(sizes, key=lambda room: (room not in previous, -sizes[room])):
+        omitted += (room,)
+        kept -= sizes[room]
+        returning -= sizes[room] if room in previous else 0
+        plan = Plan(size._replace(messages=rooms.other_bytes + kept), omitted, returning)
+        if kept * plan.margin <= MAX_SHORT_LIVED_BYTES:
+            yield plan

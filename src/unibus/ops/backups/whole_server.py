@@ -52,6 +52,7 @@ async def back_up_server(layout: ServerLayout, status: BackupStatus, report: Cal
             directory=_create_directory(Path(status.directory), status.bus),
             recipients=(to_age_recipient(sealing_key), *installed.recipients),
             keep=installed.keep or DEFAULT_KEEP,
+            root=layout.root,
             scratch=layout.root,  # a container's /tmp is in memory
         )
         contents = state.ServerContents(

@@ -216,6 +216,8 @@ class Manifest:
                     fields = line.model_dump(exclude={"size", "sha256", "nats_server"})
                 case RecordsPart():
                     continue
+                case LogHead():  # a release before 0.8 may have stored the digest
+                    fields = line.model_dump(exclude={"messages_omitted"})
                 case _:
                     fields = line.model_dump()
             hasher.update(dump_json(fields) + b"\n")

@@ -8,18 +8,19 @@ Nonces are not included.
 import asyncio
 import shutil
 import threading
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Set
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from hashlib import file_digest, sha256
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO, Protocol, TypeVar
 
 from unibus._errors import DataDamagedError, NodeOutdatedError, StorageUnavailableError, describe_os_error, is_disk_full
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
-from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UpgradeRequiredError
+from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, NotFoundError, UpgradeRequiredError
+from unibus.model.api.backup import SHORT_LIVED_SECONDS, RoomSizes
 from unibus.model.api.damage import Damage, DamageHandler, DamageReport, ProgressHandler, catch_damage, fail_fast
 from unibus.model.backup import (
     MANIFEST,
@@ -36,11 +37,13 @@ from unibus.model.backup import (
     read_line,
     write_line,
 )
+from unibus.model.records import room_log
 from unibus.server.backup.archive import Manifest, damaged_part, stream_state
 from unibus.server.backup.verify import verify
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.interfaces import MessageExporter, VerifiableMessages
+from unibus.server.services.interfaces import StreamState, VerifiableMessages
+from unibus.server.services.state.room_index import read_retention
 from unibus.server.services.state.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 from unibus.server.store.damage import DamageTracker
@@ -49,6 +52,14 @@ from unibus.server.store.sqlite.snapshot import read_snapshot
 
 READ_SIZE = 2**20
 T = TypeVar("T")
+SaveMessages = Callable[[Path], Awaitable[StreamState]]
+"""Writes a snapshot of the messages to a new file, and returns the snapshot's state."""
+
+
+class SpaceCheck(Protocol):
+    """Raises `QuotaExceededError` if the node's copies would not fit. A partial copy of the messages checks itself."""
+
+    def __call__(self, *, with_messages: bool) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +89,7 @@ class BackupService:
     """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs.
 
     `on_complete` is called in a thread, with the Unix time, once all contents of a backup have been sent.
-    `check_space` is called in a thread, and raises `QuotaExceededError` if the copies would not fit.
+    `check_space` is called in a thread too.
     """
 
     def __init__(
@@ -95,7 +106,7 @@ class BackupService:
         node: str,
         work_dir: Path,
         on_complete: Callable[[float], None],
-        check_space: Callable[[], None],
+        check_space: SpaceCheck,
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -111,9 +122,25 @@ class BackupService:
         self._check_space = check_space
         self._lock = asyncio.Lock()
 
+    async def measure_rooms(self, actor: str) -> RoomSizes:
+        """Estimate the sizes of the rooms that `prepare` can leave out. `actor` must be an admin or a backup user."""
+        self._authorizer.require_backup_access(actor)
+        sizes = await self._messages.estimate_room_sizes()
+        short_lived = {room: size for room, size in sizes.items() if await self._is_short_lived(room)}
+        return RoomSizes(short_lived=short_lived, other_bytes=sum(sizes.values()) - sum(short_lived.values()))
+
+    async def _is_short_lived(self, room: str) -> bool:
+        max_age = (await read_retention(self._store, room)).seconds
+        return max_age is not None and max_age <= SHORT_LIVED_SECONDS
+
     @asynccontextmanager
     async def prepare(
-        self, actor: str, progress: ProgressHandler, *, allow_message_loss: bool = False
+        self,
+        actor: str,
+        progress: ProgressHandler,
+        *,
+        allow_message_loss: bool = False,
+        omitted: Set[str] = frozenset(),
     ) -> AsyncIterator[PreparedBackup]:
         """Create a verified backup, which can be streamed until the block ends.
 
@@ -121,14 +148,19 @@ class BackupService:
             actor: The id of an admin or backup user.
             progress: May be called from another thread.
             allow_message_loss: Continue if the only damage is lost messages, which does not prevent a restore.
+            omitted: The ids of short-lived rooms whose messages to leave out.
 
         Raises:
+            ConstraintError: A room in `omitted` is not short-lived, or this node cannot leave rooms out.
             DataDamagedError: The backup would be incomplete or could not be restored.
             UnibusError: Any error that `reserve` or `scan` raises.
         """
-        async with self.reserve(actor, "backup"):
+        async with self.reserve(actor, "backup", with_messages=not omitted):
+            for room in omitted:
+                if not await self._is_short_lived(room):
+                    raise ConstraintError(f"a backup must keep the room {room}, which is not short-lived: try again")
             async with self._messages.verified_leaders(allow_message_loss=allow_message_loss):
-                scan = await self.scan(progress)
+                scan = await self.scan(progress, omitted)
             blocking = [damage for damage in scan.damage if not (allow_message_loss and damage == scan.message_loss)]
             if blocking:
                 hint = "run `unibus verify` for the full list"
@@ -140,7 +172,7 @@ class BackupService:
             yield PreparedBackup(scan.size, self._stream(actor))
 
     @asynccontextmanager
-    async def reserve(self, actor: str, action: str) -> AsyncIterator[None]:
+    async def reserve(self, actor: str, action: str, *, with_messages: bool = True) -> AsyncIterator[None]:
         """Reserve the working directory for one `scan`, and write `action` to the audit log.
 
         Raises:
@@ -153,7 +185,7 @@ class BackupService:
             raise LimitReachedError("another backup or verification is running: try again when it is done")
         async with self._lock:
             try:
-                await asyncio.to_thread(self._check_space)
+                await asyncio.to_thread(self._check_space, with_messages=with_messages)
                 # A damaged database may reject the audit entry. A backup must be audited, but verification may go on.
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
                     await self._audit.record(action, actor=actor)
@@ -178,11 +210,12 @@ class BackupService:
                 damage = (await self.scan(progress)).damage
             return DamageReport(damage=damage, unchecked=unchecked)
 
-    async def scan(self, progress: ProgressHandler) -> ScanResult:
+    async def scan(self, progress: ProgressHandler, omitted: Set[str] = frozenset()) -> ScanResult:
         """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.
 
         Args:
             progress: May be called from another thread.
+            omitted: The rooms whose messages are neither copied nor checked.
 
         Raises:
             NotFoundError: The bus has not been created yet.
@@ -197,15 +230,16 @@ class BackupService:
             # An earlier run may have failed to clean up.
             await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
             await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
-            with self._damage.full_scan() as findings:
+            with self._damage.full_scan(keep="messages" if omitted else None) as findings:
                 progress("copying", 0, None)
                 blobs = self._blobs.snapshot(self._work_dir / "blobs")
+                save_messages = partial(self._messages.snapshot, omitted=omitted)
                 size = await write_snapshots(
-                    self._work_dir, header, self._messages, blobs, self._store, self._damage.report
+                    self._work_dir, header, save_messages, blobs, self._store, self._damage.report, omitted
                 )
                 manifest = Manifest(self._work_dir / MANIFEST)
                 progress("checking messages", 0, None)
-                loss = await self._check_messages(manifest.messages(), progress)
+                loss = await self._check_messages(manifest.messages(), progress, is_partial=bool(omitted))
                 await run_cancellable(partial(self._check_files, manifest), progress)
         except OSError as error:
             reason = "the disk is full" if is_disk_full(error) else describe_os_error(error)
@@ -217,10 +251,13 @@ class BackupService:
             ) from error
         return ScanResult(size, findings, loss)
 
-    async def _check_messages(self, part: MessagesPart, progress: ProgressHandler) -> Damage | None:
+    async def _check_messages(
+        self, part: MessagesPart, progress: ProgressHandler, *, is_partial: bool
+    ) -> Damage | None:
+        path = self._work_dir / part.name
         checked = partial(progress, "checking messages")
         with catch_damage(self._damage.report, "messages"):
-            if detail := await self._messages.check_snapshot(self._work_dir / part.name, stream_state(part), checked):
+            if detail := await self._messages.check_snapshot(path, stream_state(part), checked, is_partial=is_partial):
                 loss = Damage(kind="messages", detail=detail)
                 self._damage.report(loss)
                 return loss
@@ -310,12 +347,15 @@ async def run_cancellable(function: Callable[[ProgressHandler], T], progress: Pr
 async def write_snapshots(
     work_dir: Path,
     header: BackupHeader,
-    messages: MessageExporter,
+    save_messages: SaveMessages,
     blobs: AsyncIterable[BlobInfo],
     store: Store,
     on_damage: DamageHandler = fail_fast,
+    omitted: Set[str] = frozenset(),
 ) -> int:
     """Snapshot messages and records into `work_dir`, and write a manifest for them and `blobs`.
+
+    `omitted` has the rooms that `save_messages` leaves out.
 
     Returns:
         The size of the backup file without its signature.
@@ -329,19 +369,19 @@ async def write_snapshots(
     with (work_dir / MANIFEST).open("xb", READ_SIZE) as manifest:
         manifest.write(write_line(header))
         with catch_damage(on_damage, "database"):
-            async for part in _snapshot_parts(work_dir, messages, blobs, store, on_damage):
+            async for part in _snapshot_parts(work_dir, save_messages, blobs, store, on_damage):
                 manifest.write(write_line(part))
                 size += archived_size(part.name, part.size)
-            await asyncio.to_thread(write_heads, work_dir / "store.sqlite3", manifest)
+            await asyncio.to_thread(write_heads, work_dir / "store.sqlite3", manifest, omitted)
         length = manifest.tell()
     return size + archived_size(MANIFEST, length)
 
 
 async def _snapshot_parts(
-    work_dir: Path, messages: MessageExporter, blobs: AsyncIterable[BlobInfo], store: Store, on_damage: DamageHandler
+    work_dir: Path, save_messages: SaveMessages, blobs: AsyncIterable[BlobInfo], store: Store, on_damage: DamageHandler
 ) -> AsyncGenerator[BackupPart, None]:
     path = work_dir / "stream.snapshot"
-    state = await messages.snapshot(path)
+    state = await save_messages(path)
     size, checksum = await asyncio.to_thread(hash_file, path)
     yield MessagesPart(
         size=size,
@@ -380,12 +420,14 @@ def hash_file(path: Path) -> tuple[int, str]:
         return file.tell(), checksum
 
 
-def write_heads(store: Path, manifest: BinaryIO) -> None:
-    """Append the log heads of a store snapshot to a manifest.
+def write_heads(store: Path, manifest: BinaryIO, omitted: Set[str] = frozenset()) -> None:
+    """Append the log heads of a store snapshot to a manifest, and mark those of the `omitted` rooms.
 
     Raises:
         BackupInvalidError: The snapshot is unreadable.
     """
+    marked = {room_log(room) for room in omitted}
     with read_snapshot(store) as snapshot:
         for log, sequence, last in snapshot.heads():
-            manifest.write(write_line(LogHead(log=log, sequence=sequence, hash=b64u(digest(last)))))
+            head = LogHead(log=log, sequence=sequence, hash=b64u(digest(last)), messages_omitted=log in marked)
+            manifest.write(write_line(head))

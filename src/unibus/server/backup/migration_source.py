@@ -272,7 +272,7 @@ async def read_source(
 
         progress("copying", 0, None)
         with translate_disk_errors(data_dir):
-            await write_snapshots(work_dir, header, messages, sorted_blobs(), store)
+            await write_snapshots(work_dir, header, messages.snapshot, sorted_blobs(), store)
         records = work_dir / "store.sqlite3"
         verified = await asyncio.to_thread(verify, manifest, records, header.bus, partial(progress, "verifying"))
         yield BusContents(work_dir, verified, blob_readers)

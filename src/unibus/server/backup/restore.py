@@ -44,6 +44,7 @@ class RestoreSummary:
 
     Attributes:
         discontinuities: The frame numbers to which the stream has skipped, for this restore and for earlier losses.
+        omitted_rooms: By id, the names of the rooms whose messages the backup left out.
     """
 
     bus: str
@@ -55,6 +56,7 @@ class RestoreSummary:
     messages: int
     blobs: int
     discontinuities: frozenset[int]
+    omitted_rooms: dict[str, str]
 
 
 async def restore(
@@ -176,6 +178,7 @@ async def _restore_into(
         messages=messages.count,
         blobs=verified.blobs,
         discontinuities=messages.discontinuities,
+        omitted_rooms=verified.omitted_rooms,
     )
 
 

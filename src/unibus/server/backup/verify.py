@@ -44,6 +44,7 @@ class VerifiedState:
         epochs: The number of epochs in each room.
         room_bytes: The bytes of records and sealed keys in each room's log, which count against the users' quotas.
         latest_audit_time: The latest Unix time in the audit logs, by the clock that checked signed requests.
+        omitted_rooms: By id, the names of the rooms whose messages the backup leaves out.
     """
 
     directory: Directory = field(default_factory=Directory)
@@ -54,6 +55,7 @@ class VerifiedState:
     blobs: int = 0
     latest_audit_time: float = 0.0
     damaged_logs: set[str] = field(default_factory=set)
+    omitted_rooms: dict[str, str] = field(default_factory=dict)
 
 
 def verify(
@@ -109,11 +111,12 @@ def verify_records(
     expected_heads = iter(heads)
     for log, sequence, last in snapshot.heads():
         with catch_damage(on_damaged_log, "log", log):
-            if next(expected_heads, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
+            head = next(expected_heads, None)
+            if head is None or (head.log, head.sequence, head.hash) != (log, sequence, b64u(digest(last))):
                 raise BackupInvalidError(f"the head of the log {log!r} does not match the manifest")
             if log.startswith(ROOM_PREFIX):
                 if DIRECTORY not in verified.damaged_logs:
-                    _verify_room(snapshot, log, verified, progress)
+                    _verify_room(snapshot, head, verified, progress)
             elif log != DIRECTORY:
                 _verify_unsigned_log(snapshot, log, verified, progress)
     if (missing := next(expected_heads, None)) is not None:
@@ -152,7 +155,8 @@ def _verify_directory(snapshot: SnapshotReader, verified: VerifiedState, progres
     verified.records += directory.head.sequence
 
 
-def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, progress: Progress) -> None:
+def _verify_room(snapshot: SnapshotReader, head: LogHead, verified: VerifiedState, progress: Progress) -> None:
+    log = head.log
     directory = verified.directory
     room = VerifiedRoom(str(directory.bus), log.removeprefix(ROOM_PREFIX))
     with _wrap_errors(f"the log {log!r}"):
@@ -169,6 +173,8 @@ def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, pr
             progress()
     verified.records += room.head.sequence
     verified.epochs[room.id] = len(room.epochs)
+    if head.messages_omitted:
+        verified.omitted_rooms[room.id] = room.name
 
 
 def _verify_unsigned_log(snapshot: SnapshotReader, log: str, verified: VerifiedState, progress: Progress) -> None:

@@ -3,6 +3,7 @@
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from unibus._errors import BackupInvalidError
 from unibus._util.partial_files import plaintext_directory
@@ -17,6 +18,18 @@ from unibus.server.backup.verify import VerifiedState, verify
 from unibus.server.broker.process.temporary import trial_restore
 
 
+class FileReport(NamedTuple):
+    """The result of verifying a backup file.
+
+    Attributes:
+        damage: The damaged items. If there are none, the backup can be restored.
+        omitted_rooms: By id, the names of the rooms whose messages the backup leaves out.
+    """
+
+    damage: list[Damage]
+    omitted_rooms: dict[str, str]
+
+
 async def verify_backup(
     path: Path,
     *,
@@ -25,7 +38,7 @@ async def verify_backup(
     nats_server: Path | None = None,
     scratch: Path | None = None,
     restore_messages: bool = SERVER_SUPPORTED,
-) -> list[Damage]:
+) -> FileReport:
     """Run the checks of `restore` on a backup file, continuing past damage where possible.
 
     Args:
@@ -37,15 +50,13 @@ async def verify_backup(
         restore_messages: Restore the messages on trial, which needs a system that can run a node. Otherwise they are
             checked only against their hash.
 
-    Returns:
-        The damaged items. If there are none, the backup can be restored.
-
     Raises:
         InvalidInputError: The backup cannot be decrypted.
         UpgradeRequiredError: A newer unibus wrote it.
     """
     findings: list[Damage] = []
     report = findings.append
+    omitted_rooms: dict[str, str] = {}
     temporary = plaintext_directory(scratch) if decrypt_with else TemporaryDirectory(prefix=".unibus-", dir=scratch)
     with temporary as directory, catch_damage(report, "archive"):
         work_dir = Path(directory)
@@ -55,6 +66,7 @@ async def verify_backup(
         with catch_damage(report, "database"):
             bus = manifest.header().bus
             verified = verify(manifest, work_dir / "store.sqlite3", bus, partial(progress, "checking records"), report)
+            omitted_rooms = verified.omitted_rooms
             if signature is not None and DIRECTORY not in verified.damaged_logs:
                 with catch_damage(report, "archive"):
                     check_signer(verified, *signature)
@@ -63,7 +75,8 @@ async def verify_backup(
             if restore_messages:
                 checked = partial(progress, "checking messages")
                 await trial_restore(work_dir / messages.name, stream_state(messages), nats_server, checked)
-    return list({(damage.kind, damage.name): damage for damage in findings}.values())
+    distinct = {(damage.kind, damage.name): damage for damage in findings}
+    return FileReport(list(distinct.values()), omitted_rooms)
 
 
 def _extract_for_checks(

@@ -1,9 +1,11 @@
 """Administrative operations on the message stream and the cluster, run against the current session."""
 
+import asyncio
 import contextlib
+from collections.abc import Mapping, Set
 from pathlib import Path
 
-from unibus._errors import NodeOutdatedError
+from unibus._errors import DataDamagedError, NodeOutdatedError
 from unibus.errors import ConstraintError, UpgradeRequiredError
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.sizes import pluralize
@@ -12,13 +14,15 @@ from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import NatsSupervisor
-from unibus.server.broker.snapshots import snapshot, stream_import
+from unibus.server.broker.snapshots import mirror, room_sizes, snapshot, stream_import
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM
 from unibus.server.broker.stream.loss import describe_unreadable
 from unibus.server.services.interfaces import ByteProgress, Capacity, MessageUsage, StreamState
 from unibus.server.services.limits.reserve import measure_space
+
+_LOADING_POLL_INTERVAL = 1.0  # seconds
 
 
 class StreamAdmin:
@@ -41,12 +45,39 @@ class StreamAdmin:
         """Return the stream's current state."""
         return await rooms_stream.fetch_state(self._supervisor.running().conns)
 
-    async def snapshot(self, path: Path) -> StreamState:
-        """Export the stream to the new file `path` and return its state."""
+    async def snapshot(self, path: Path, omitted: Set[str] = frozenset()) -> StreamState:
+        """Export the stream, without the `omitted` rooms, to the new file `path` and return its state."""
         session = self._supervisor.running()
+        if omitted and not await self._prepare_omission():
+            raise ConstraintError("only a single node with its own nats-server 2.15 or newer can leave out rooms")
         purger = session.retention.sender_purger
         async with purger.paused() if purger else contextlib.nullcontext():
-            return await snapshot.save(session.conns, path)
+            if not omitted:
+                return await snapshot.save(session.conns, path)
+            try:
+                return await mirror.save_without(session.conns, path, omitted, await self._measure_mirror_space())
+            except DataDamagedError:
+                await session.scrubber.contain_message_damage()
+                raise
+
+    async def estimate_room_sizes(self) -> Mapping[str, int]:
+        """Return the bytes of each room that has messages, or nothing if this node cannot leave rooms out."""
+        if not await self._prepare_omission():
+            return {}
+        return await room_sizes.estimate_room_sizes(self._supervisor.running().conns)
+
+    async def _prepare_omission(self) -> bool:
+        """Return whether this node can leave rooms out. If so, wait until finding a room's frames stalls no sender."""
+        if not self._options.is_standalone or not mirror.is_supported(self._supervisor.running().conns):
+            return False
+        while self._supervisor.running().loading_gate.delays_retention:  # noqa: ASYNC110 - there is no event
+            await asyncio.sleep(_LOADING_POLL_INTERVAL)
+        return True
+
+    async def _measure_mirror_space(self) -> int:
+        """Return half of the space that the disk and the storage limit leave. The snapshot needs the other half."""
+        capacity = await self.capacity()
+        return max(0, min(capacity.total, capacity.messages - (await self.state()).bytes)) // 2
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica now and return those that are not confirmed intact."""
@@ -56,12 +87,14 @@ class StreamAdmin:
         """Return a context in which the stream leaders have verified replicas and must not change."""
         return self._supervisor.running().scrubber.verified_leaders(allow_message_loss=allow_message_loss)
 
-    async def check_snapshot(self, path: Path, state: StreamState, progress: ByteProgress) -> str | None:
+    async def check_snapshot(
+        self, path: Path, state: StreamState, progress: ByteProgress, *, is_partial: bool = False
+    ) -> str | None:
         """Trial-restore a snapshot and describe the message loss, if there is any."""
         session = self._supervisor.running()
         current = await rooms_stream.fetch_state(session.conns)
-        if session.scrubber.padder.last_sequence >= state.last:
-            current = state  # the purged padding would excuse the missing frames
+        if is_partial or session.scrubber.padder.last_sequence >= state.last:
+            current = state  # deletions in other rooms, or the purged padding, would excuse the missing frames
         await self._loss_detector.update(session.conns)
         try:
             restored = await trial_restore(path, state, self._options.binary, progress)

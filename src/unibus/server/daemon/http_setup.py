@@ -125,6 +125,10 @@ def create_api(
         require_recovery_code=options.require_recovery_code,
         reserve=state.reserve,
     )
+
+    def check_space(*, with_messages: bool) -> None:
+        state.reserve.check_local(backup_space(options.data_dir, with_messages=with_messages))
+
     backups = BackupService(
         damage=state.damage,
         cache=state.cache,
@@ -137,7 +141,7 @@ def create_api(
         node=options.node_name,
         work_dir=options.data_dir / BACKUP_DIR,
         on_complete=state.data_dir.record_backup,
-        check_space=lambda: state.reserve.check_local(backup_space(options.data_dir)),
+        check_space=check_space,
     )
     usage = UsageService(
         state.authorizer,

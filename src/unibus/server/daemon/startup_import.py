@@ -68,6 +68,8 @@ async def import_file(path: Path, state: NodeState, broker: Broker) -> None:
         header = contents.manifest.header()
         signer = contents.backup and contents.verified.directory.handle_of(contents.backup[0])
         log.info("imported the bus", bus=header.bus, created_at=header.at, signed_by=signer)
+        if omitted := contents.verified.omitted_rooms:
+            log.warning("the backup lacks some rooms' messages, waiting jobs and open alerts", rooms=omitted)
     except OSError as error:
         raise StartupError(f"cannot import {path}: {describe_os_error(error)}") from error
     except BackupInvalidError as error:

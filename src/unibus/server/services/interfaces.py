@@ -203,6 +203,18 @@ class MessageExporter(Protocol):
 class VerifiableMessages(MessageExporter, Protocol):
     """A running stream whose snapshots can be tested."""
 
+    async def snapshot(self, path: Path, omitted: Set[str] = frozenset()) -> StreamState:
+        """Like `MessageExporter.snapshot`, without the messages of the `omitted` rooms.
+
+        Raises:
+            ConstraintError: This node cannot leave rooms out.
+            QuotaExceededError: The node has no space to copy the other rooms.
+            DataDamagedError: Some of the other rooms' frames cannot be read.
+        """
+
+    async def estimate_room_sizes(self) -> Mapping[str, int]:
+        """Return the bytes of each room that has messages, or nothing if this node cannot leave rooms out."""
+
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica in the cluster, and return those that are not confirmed intact."""
 
@@ -213,8 +225,12 @@ class VerifiableMessages(MessageExporter, Protocol):
             BrokerUnavailableError: A stream leader's replica is not intact, or a leader changed during the block.
         """
 
-    async def check_snapshot(self, path: Path, state: StreamState, progress: ByteProgress) -> str | None:
+    async def check_snapshot(
+        self, path: Path, state: StreamState, progress: ByteProgress, *, is_partial: bool = False
+    ) -> str | None:
         """Restore the snapshot at `path` into a temporary nats-server, and compare it with the running stream.
+
+        A snapshot that `is_partial` must contain exactly the frames that `state` counts.
 
         Returns:
             A description of the messages that are lost, or None if there are none.

@@ -4,12 +4,12 @@ import time
 from collections.abc import Awaitable, Callable
 
 from unibus.model.api.usage import ConnectionList, RoomUsagePage, RoomUsageView
-from unibus.model.bodies import RoomCreate, RoomRetention
+from unibus.model.bodies import RoomCreate
 from unibus.model.records import ROOM_PREFIX, Record, read_records, room_log
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.interfaces import MessageMeter
-from unibus.server.services.state.room_index import retention_index_key
+from unibus.server.services.state.room_index import read_retention
 from unibus.server.store.interface import Store
 
 PAGE_SECONDS = 1.0
@@ -59,7 +59,7 @@ class UsageService:
         Only a node that is loading a large store's indexes needs the log, to learn of erased frames.
         """
         messages = await self._messages.measure_room(room)
-        retention = await self._read_retention(room)
+        retention = await read_retention(self._store, room)
         return RoomUsageView(
             room=room,
             name=await self._read_name(room),
@@ -78,8 +78,3 @@ class UsageService:
                 return name
             case _:  # one invalid record must not hide all rooms
                 return "(unreadable)"
-
-    async def _read_retention(self, room: str) -> RoomRetention:
-        key = retention_index_key(room)
-        policy = dict(await self._store.index_entries(key, "", 1)).get(key)
-        return RoomRetention.model_validate_json(policy) if policy else RoomRetention()

@@ -44,8 +44,10 @@ class DamageTracker:
                 self._save(self._saved | self._counts())
 
     @contextmanager
-    def full_scan(self) -> Iterator[list[Damage]]:
+    def full_scan(self, keep: str | None = None) -> Iterator[list[Damage]]:
         """Replace the known damage with what is reported during the block, provided that the block completes.
+
+        Known damage of the kind `keep` stays, because the scan reads only a part of that data.
 
         Yields:
             A list that holds the findings after the block.
@@ -54,10 +56,11 @@ class DamageTracker:
         with self._lock:
             self._save(self._saved | self._counts())
             self._items.clear()
+            kept = Counter({kind: count for kind, count in self._saved.items() if kind == keep})
         yield findings
         with self._lock:
             findings.extend(self._items.values())
-            self._save(self._counts())
+            self._save(kept | self._counts())
 
     @property
     def summary(self) -> str | None:

@@ -28,7 +28,7 @@ async def test_backs_up_until_revoked(endpoint: BusEndpoint, tmp_path: Path) -> 
             await ada.admin.revoke_user("cron")
             with pytest.raises(UnknownUserError):
                 await cron.admin.backup(tmp_path / "late")
-    assert await verify_backup(tmp_path / "backup", progress=ignore_progress) == []
+    assert (await verify_backup(tmp_path / "backup", progress=ignore_progress)).damage == []
     assert (await restore_backdated(tmp_path / "backup", tmp_path / "restored")).handle == "cron"
 
 

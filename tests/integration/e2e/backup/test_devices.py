@@ -84,7 +84,7 @@ async def assert_carried(source: StoppedBus, url: str, home: Path) -> None:
 
 
 async def test_restore_carries_devices_and_names_the_signing_user(source: StoppedBus, tmp_path: Path) -> None:
-    assert await verify_backup(source.backup, progress=ignore_progress) == []
+    assert (await verify_backup(source.backup, progress=ignore_progress)).damage == []
     summary = await restore_backdated(source.backup, tmp_path / "restored")
     assert (summary.user, summary.handle, summary.blobs) == (user("ada"), "ada", 1)
     async with run_restored_node(tmp_path / "restored") as endpoint:
@@ -104,7 +104,7 @@ async def test_backup_signed_by_an_admins_revoked_device_is_rejected(source: Sto
     forgery = Forgery(source.backup, tmp_path)
     forgery.signer = first_identity("ada").signing  # its key is also ada's user id
     path = forgery.write(tmp_path / "forged")
-    assert [damage.kind for damage in await verify_backup(path, progress=ignore_progress)] == ["archive"]
+    assert [damage.kind for damage in (await verify_backup(path, progress=ignore_progress)).damage] == ["archive"]
     with pytest.raises(BackupInvalidError, match="not signed by an admin"):
         await restore_backdated(path, tmp_path / "restored")
 

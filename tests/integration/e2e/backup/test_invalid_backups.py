@@ -326,7 +326,7 @@ async def test_signed_forgery_is_rejected(backup: Path, tmp_path: Path, change: 
         assert (await restore(path, tmp_path / "target", nats_server=None, clock=time.time, progress=print)).blobs == 0
         return
     assert message in await restore_error(path, tmp_path / "target")
-    assert await verify_backup(path, progress=lambda *_: None)
+    assert (await verify_backup(path, progress=lambda *_: None)).damage
 
 
 async def test_clock_behind_the_backup_is_rejected(backup: Path, target: Path) -> None:

@@ -120,7 +120,7 @@ async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Pa
         with pytest.raises(DataDamagedError, match="--allow-message-loss"):
             await ada.admin.backup(tmp_path / "backup")
         await ada.admin.backup(tmp_path / "backup", allow_message_loss=True)
-    assert await verify_backup(tmp_path / "backup", progress=lambda *_: None) == []
+    assert (await verify_backup(tmp_path / "backup", progress=lambda *_: None)).damage == []
 
 
 @pytest.mark.usefixtures("rooms")

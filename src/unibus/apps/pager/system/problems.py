@@ -13,8 +13,10 @@ from yarl import URL
 
 from unibus import Client
 from unibus._machine.backup_status import BackupStatus, Problem
+from unibus._machine.omitted_rooms import OmittedRooms, describe_omission
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.addresses import is_loopback
+from unibus._util.text import sanitize, shorten
 from unibus.admin import Health, NodeHealth
 from unibus.apps._server import has_gateway
 from unibus.apps._sources.checks import own_room_name
@@ -29,6 +31,8 @@ from unibus.errors import UnibusError
 # The hours after the last backup in which the next is overdue. Without a backup user they end, because that one may
 # have been taken by hand.
 BACKUP_OVERDUE = range(26, 8 * 24)
+OMISSION_NOTICE_SECONDS = 24 * 3600
+_MAX_TITLE_NAMES = 60  # characters
 # What a node's reason means to its owner, by the reason's code.
 _CONDITIONS = {
     "disk-low": "is low on disk space",
@@ -57,7 +61,12 @@ async def fetch_problems(client: Client, known: Iterable[Notice] = ()) -> list[N
     A lost node among the `known` problems stays lost while no node can tell, so that it gets no false all-clear.
     """
     directory = client.admin.directory
-    problems = [find_backup_problem(client), find_renewal_problem(), await _find_heartbeat_problem(client)]
+    problems = [
+        find_backup_problem(client),
+        _find_new_omission(client),
+        find_renewal_problem(),
+        await _find_heartbeat_problem(client),
+    ]
     notices = [_to_notice(*problem) for problem in problems if problem]
     if client.user_id not in directory.admins:
         return notices
@@ -109,6 +118,25 @@ def find_backup_problem(client: Client) -> Problem | None:
     """Return what is wrong with a whole server's backups, if this machine takes them."""
     status = load_backup_status(client)
     return status.find_problem(time.time(), client.admin.directory.revoked_devices) if status else None
+
+
+def _find_new_omission(client: Client) -> Problem | None:
+    """Return the news that the nightly backup has begun to leave out a room. It lasts a day, so it notifies once."""
+    omitted = load_omitted_rooms(client)
+    if time.time() - omitted.new_since > OMISSION_NOTICE_SECONDS:
+        return None
+    names = shorten(sanitize(", ".join(sorted(omitted.new_names))), _MAX_TITLE_NAMES)
+    advice = f"to fit on the disk, it {describe_omission(omitted.new_names)}: a larger disk brings them back"
+    return Problem(f"The nightly backup now leaves out {names}", advice)
+
+
+def load_omitted_rooms(client: Client) -> OmittedRooms:
+    """Return the rooms that this machine's backups of the client's bus leave out."""
+    with suppress(UnibusError):  # the next backup reports a file that it cannot use
+        omitted = OmittedRooms.load(ServerLayout.load().root)
+        if omitted.bus == client.id:
+            return omitted
+    return OmittedRooms()
 
 
 def load_backup_status(client: Client) -> BackupStatus | None:

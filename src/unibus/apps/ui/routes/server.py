@@ -14,7 +14,7 @@ from unibus._util.version import __version__, build_id
 from unibus.apps.pager.self_test.certificate import read_validity
 from unibus.apps.pager.self_test.probes import measure_heartbeat_age
 from unibus.apps.pager.self_test.verdict import ROOM_PROBLEM
-from unibus.apps.pager.system.problems import find_backup_problem, load_backup_status
+from unibus.apps.pager.system.problems import find_backup_problem, load_backup_status, load_omitted_rooms
 from unibus.apps.ui.routes.table import Audience, Call, RouteTable
 from unibus.apps.ui.session.session import Session
 from unibus.apps.ui.views.operations import BackupView
@@ -67,6 +67,7 @@ async def _describe_backups(call: Call) -> BackupView:
         directory=status.directory,
         shares_disk=status.shares_disk,
         problem=problem._asdict() if problem else None,
+        omitted_rooms=sorted(load_omitted_rooms(call.client).names.values()),
         copy_command=_suggest_copy(status.directory),
     )
 

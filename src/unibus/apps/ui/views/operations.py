@@ -62,6 +62,7 @@ class BackupView(View):
         at: None before the first.
         shares_disk: Whether it is on the same file system as the server's data.
         problem: Its `title` and `advice`, as under "Needs attention".
+        omitted_rooms: The names of the rooms whose messages it leaves out.
         copy_command: Copies all backups to the current directory.
     """
 
@@ -70,6 +71,7 @@ class BackupView(View):
     directory: str
     shares_disk: bool
     problem: dict[str, str] | None
+    omitted_rooms: list[str]
     copy_command: str
 
 

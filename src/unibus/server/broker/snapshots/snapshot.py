@@ -45,7 +45,7 @@ _SUCCESS_STATUSES = (None, "204")
 """The status of the empty message that ends a complete snapshot. Any other is an error."""
 
 
-async def save(conns: SystemConnections, path: Path) -> StreamState:
+async def save(conns: SystemConnections, path: Path, stream: str = STREAM) -> StreamState:
     """Export the stream, without its consumers, to the new file `path` and return its state.
 
     Raises:
@@ -57,7 +57,7 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
         chunks = await conns.core.subscribe(inbox)
         try:
             request = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK_BYTES}
-            state = rooms_stream.parse_snapshot_state(await conns.js.request(f"STREAM.SNAPSHOT.{STREAM}", request))
+            state = rooms_stream.parse_snapshot_state(await conns.js.request(f"STREAM.SNAPSHOT.{stream}", request))
             with path.open("xb") as file:
                 while (chunk := await _receive_chunk(conns, chunks)).data:
                     await asyncio.to_thread(file.write, chunk.data)
@@ -72,7 +72,7 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
         raise BrokerUnavailableError(
             f"the message export from nats-server was interrupted (status {status}): try again"
         )
-    config = await conns.js.stream_config(STREAM) or {}  # from the stream's leader, which may be another node
+    config = await conns.js.stream_config(stream) or {}  # from the stream's leader, which may be another node
     return replace(state, nats_server=config.get("metadata", {}).get("_nats.ver", ""))
 
 

@@ -16,7 +16,7 @@ from unibus.server.broker.stream.frame_sizes import StoredFrame, find_newest
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import MessageUsage
 
-_STORED_OVERHEAD = 200  # roughly the bytes of a stored frame's subject, headers and checksum
+STORED_OVERHEAD = 200  # roughly the bytes of a stored frame's subject, headers and checksum
 _MAX_CACHED_FRAMES = 10_000
 _CACHE_SECONDS = 600  # the counts can miss a change: another node stores a frame while retention deletes a frame
 
@@ -46,7 +46,7 @@ class RoomMeter:
             return MessageUsage(0, 0, None)
         received = self._received_frames[room]
         average = self._received_bytes[room] // received if received else newest.size
-        return MessageUsage(frames, frames * (average + _STORED_OVERHEAD), int(newest.stored_at))
+        return MessageUsage(frames, frames * (average + STORED_OVERHEAD), int(newest.stored_at))
 
     async def _find_newest(self, room: str, frames: int) -> StoredFrame | None:
         key = (room, frames, self._received_frames[room])

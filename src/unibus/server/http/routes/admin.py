@@ -6,8 +6,9 @@ from aiohttp import web
 
 from unibus._errors import BrokerUnavailableError, DataDamagedError, RecoveryCodeRequiredError, StorageUnavailableError
 from unibus.errors import ConstraintError, ForbiddenError, LimitReachedError, NotFoundError
+from unibus.model.api.backup import PartialBackupRequest
 from unibus.model.api.progress import CONTENT_TYPE
-from unibus.model.api.schemas import NodeName, RemovedNodeView, ReplicaCount, ReplicaCountView
+from unibus.model.api.schemas import MAX_REQUEST_BYTES, NodeName, RemovedNodeView, ReplicaCount, ReplicaCountView
 from unibus.model.api.usage import ConnectionList, RoomUsagePage
 from unibus.model.names import check_room_id
 from unibus.server.http.body import send_block
@@ -71,9 +72,43 @@ async def list_room_usage(call: SignedCall) -> RoomUsagePage:
 async def download_backup(call: SignedCall) -> web.StreamResponse:
     """Prepare and download a backup. Requires an admin or a backup user."""
     allow_loss = bool(query_int(call.request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
+    return await _send_backup(call, allow_message_loss=allow_loss)
+
+
+@routes.add(
+    "POST",
+    "/v1/backup",
+    ResponseSpec(200, "A progress stream whose result is the unsigned archive", _BACKUP_TYPE),
+    max_body=MAX_REQUEST_BYTES,
+    errors=(*_BACKUP_ERRORS, DataDamagedError, ConstraintError),
+    long_running=True,
+)
+async def download_partial_backup(call: SignedCall, body: PartialBackupRequest) -> web.StreamResponse:
+    """Prepare and download a backup without some short-lived rooms' messages. Requires an admin or a backup user."""
+    return await _send_backup(call, omitted=frozenset(body.omit.split()))
+
+
+@routes.add(
+    "GET",
+    "/v1/backup/rooms",
+    ResponseSpec(200, "A progress stream whose result has the rooms' sizes", CONTENT_TYPE),
+    errors=_BACKUP_ERRORS,
+    long_running=True,
+)
+async def measure_backup_rooms(call: SignedCall) -> web.StreamResponse:
+    """Estimate the sizes of the rooms that a backup can leave out. Requires an admin or a backup user."""
+    stream = ProgressStream(call.request)
+    return await stream.finish(await stream.run(call.api.backups.measure_rooms(call.user)))
+
+
+async def _send_backup(
+    call: SignedCall, *, allow_message_loss: bool = False, omitted: frozenset[str] = frozenset()
+) -> web.StreamResponse:
     stream = ProgressStream(call.request, _BACKUP_TYPE)
     async with AsyncExitStack() as stack:
-        backup = call.api.backups.prepare(call.user, stream.update, allow_message_loss=allow_loss)
+        backup = call.api.backups.prepare(
+            call.user, stream.update, allow_message_loss=allow_message_loss, omitted=omitted
+        )
         prepared = await stream.run(stack.enter_async_context(backup))
         await stream.start_result(prepared.size)
         async with aclosing(call.api.user_auth.while_active(call.caller.device, prepared.blocks)) as blocks:

@@ -64,6 +64,13 @@ def retention_index_key(room: str = "") -> str:
     return f"retention/{room}"
 
 
+async def read_retention(store: Store, room: str) -> RoomRetention:
+    """Return a room's retention limits, without loading its log."""
+    key = retention_index_key(room)
+    policy = dict(await store.index_entries(key, "", 1)).get(key)
+    return RoomRetention.model_validate_json(policy) if policy else RoomRetention()
+
+
 def usage_index_key(user: str, room: str = "") -> str:
     """Return the index key for a user's quota usage in one room, or without `room` the user's prefix.
 

@@ -100,12 +100,16 @@ export const Storage = () => html`
     <//>
   </div>`;
 
-const Backups = ({ at, bytes, directory, shares_disk, problem, copy_command }) => html`
+const Backups = ({ at, bytes, directory, shares_disk, problem, omitted_rooms, copy_command }) => html`
   <h2>Backups</h2>
   ${problem && html`<p class="notice bad" role="alert"><strong>${problem.title}.</strong> ${capitalize(problem.advice)}</p>`}
   <${Stat} label="Last backup" value=${at ? formatDateTime(at) : "None yet"}>
     <small>${at ? `${formatSize(bytes)}, in` : "Backups go to"} <code>${directory}</code></small>
   <//>
+  ${
+    omitted_rooms.length > 0 &&
+    html`<p class="notice warn">To fit on the disk, the last backup leaves out the messages, waiting jobs and open alerts of <strong>${omitted_rooms.join(", ")}</strong>. It has everything else, including each room's members and files. With a larger disk, backups are complete again.</p>`
+  }
   ${
     shares_disk &&
     html`<p class="notice warn">The backups are on the same disk as the server's data, and would be lost with it. Copy them elsewhere, or mount another disk for them.</p>`

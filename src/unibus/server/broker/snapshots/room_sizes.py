@@ -1,0 +1,35 @@
+"""Estimates each room's share of the stored messages, so that a nightly backup can choose which rooms to leave out.
+
+`RoomMeter` may go by a single frame, so one large message can make a small room look larger than the disk.
+"""
+
+from collections import Counter
+from statistics import median
+
+from unibus.model.subjects import STORED, STREAM
+from unibus.server.broker.snapshots.mirror import room_of
+from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.frame_sizes import find_first_after, find_newest
+from unibus.server.broker.stream.room_meter import STORED_OVERHEAD
+from unibus.server.broker.system_connections import SystemConnections
+
+
+async def estimate_room_sizes(conns: SystemConnections) -> dict[str, int]:
+    """Return the bytes of each room that has frames. The estimates add up to the stream's real size."""
+    stored_bytes = (await rooms_stream.fetch_state(conns)).bytes
+    frames = Counter[str]()
+    for subject, count in (await conns.scan_js().list_subjects(STREAM, STORED)).counts.items():
+        frames[room_of(subject)] += count
+    sizes = {room: count * await _sample_frame_size(conns, room) for room, count in frames.items()}
+    total = sum(sizes.values())
+    return {room: round(stored_bytes * size / total) for room, size in sizes.items() if size}
+
+
+async def _sample_frame_size(conns: SystemConnections, room: str) -> float:
+    """Return the median stored size of the room's first, middle and last frame, or 0 if the room is empty by now."""
+    first = await find_first_after(conns, room, 0)
+    last = await find_newest(conns, room)
+    if first is None or last is None:
+        return 0
+    middle = await find_first_after(conns, room, (first.sequence + last.sequence) // 2) or last
+    return median([first.size, middle.size, last.size]) + STORED_OVERHEAD

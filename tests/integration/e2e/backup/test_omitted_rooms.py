@@ -1,0 +1,218 @@
+"""Backups that leave out the messages of short-lived rooms, through a temporary mirror."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.integration.e2e.backup.test_positions_after_loss import read, restore_and_start, send
+from tests.support.bus import RunningBus, run_bus
+from tests.support.cli import CliUser
+from tests.support.disk_damage import first_block, flip_bit
+from tests.support.polling import eventually
+from unibus import Client, Room
+from unibus._errors import DataDamagedError
+from unibus._util.tasks import cancel_tasks
+from unibus.client._admin.admin import measure_backup_rooms
+from unibus.errors import ConstraintError, ForbiddenError, QuotaExceededError, UnavailableError
+from unibus.model.api.damage import Damage
+from unibus.model.subjects import STREAM
+from unibus.ops.backups.bus import BusBackup
+from unibus.server.broker.scrub.scrubber import Scrubber
+from unibus.server.broker.snapshots import mirror, snapshot
+from unibus.server.broker.stream.frame_sizes import StoredFrame, find_first_after
+from unibus.server.broker.system_connections import SystemConnections
+from unibus.server.services.interfaces import StreamState
+
+DAY = 86_400
+
+
+@pytest.fixture
+async def bus(data_dir: Path) -> AsyncIterator[RunningBus]:
+    async with run_bus(data_dir, users=["ada", "bob"]) as bus:
+        yield bus
+
+
+async def create_room(client: Client, name: str, max_age: int = DAY) -> Room:
+    room = await client.create_room(name)
+    await room.set_retention(max_age=max_age, max_bytes=None)
+    return room
+
+
+async def back_up(bus: RunningBus, path: Path, *omitted: Room, user: str = "ada") -> Mapping[str, str]:
+    backup = BusBackup(lambda: bus.connect_as(user), omitted=[room.id for room in omitted])
+    return (await backup.save(path)).omitted
+
+
+def list_streams(bus: RunningBus) -> list[str]:
+    return [path.name for path in bus.data_dir.glob("nats/jetstream/CORE/streams/[A-Z]*")]
+
+
+def run_while_mirrored(monkeypatch: pytest.MonkeyPatch, action: Callable[[], Awaitable[object]]) -> None:
+    """Run `action` between the completion of the mirror and its snapshot."""
+    save = snapshot.save
+
+    async def act_and_save(conns: SystemConnections, path: Path, stream: str) -> StreamState:
+        await action()
+        return await save(conns, path, stream)
+
+    monkeypatch.setattr(snapshot, "save", act_and_save)
+
+
+async def find_first_frame(bus: RunningBus, room: Room) -> StoredFrame | None:
+    return await find_first_after(bus.node.broker.supervisor.running().conns, room.id, 0)
+
+
+async def test_every_room_works_after_a_restore(
+    bus: RunningBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backup = tmp_path / "backup"
+    (tmp_path / "manual").write_text("manual")
+    async with bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        chat = await ada.create_room("chat")
+        await send(chat, "a")
+        await ada.admin.backup(tmp_path / "earlier")
+        await restore_and_start(bus, tmp_path / "earlier")  # so that numbers differ from sequences
+        blob = await fleet.put_blob(tmp_path / "manual", "manual")
+        reports = await send(fleet, "12")
+        await send(chat, "bXY")
+        kept = [message async for message in chat.messages("start", follow=False)]
+        reports += await send(fleet, "34")
+        await kept[2].delete()
+        first_frame = await find_first_frame(bus, chat)
+        run_while_mirrored(monkeypatch, kept[3].delete)
+
+        assert await back_up(bus, backup, fleet) == {fleet.id: "fleet"}
+        assert list_streams(bus) == [STREAM]
+        await restore_and_start(bus, backup)
+
+        restored = [message async for message in chat.messages("start", follow=False) if not message.deleted]
+        assert [(it.text, it.position) for it in restored] == [(it.text, it.position) for it in kept[:2]]
+        assert await find_first_frame(bus, chat) == first_frame  # with its time, from which the age limit counts
+
+        async def is_erased() -> bool:
+            return (await bus.node.broker.messages.state()).messages == 2
+
+        await eventually(is_erased)
+        assert [await read(fleet, since) for since in reports] == [("", 1)] * 4
+        new = await send(fleet, "5") + await send(chat, "c")
+        assert min(new) > max(reports)
+        assert [await read(fleet, since) for since in reports] == [("5", 1)] * 4
+        assert [item.id for item in await fleet.blobs()] == [blob.id]
+        assert fleet.retention.max_age == DAY
+
+    cli = CliUser(tmp_path / "home")
+    omission = "leaves out the messages, waiting jobs and open alerts of fleet"
+    assert omission in await asyncio.to_thread(cli.run_ok, "verify", str(backup))
+    result = await asyncio.to_thread(cli.run, "--json", "restore", str(backup), "--data-dir=again")
+    assert (result.json[0]["omitted_rooms"], omission in result.err) == ({fleet.id: "fleet"}, True)
+
+
+async def test_all_rooms_can_be_left_out(bus: RunningBus, tmp_path: Path) -> None:
+    async with bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        old = await send(fleet, "12")
+        await back_up(bus, tmp_path / "backup", fleet)
+        await restore_and_start(bus, tmp_path / "backup")
+        assert (await bus.node.broker.messages.state()).messages == 0
+        await send(fleet, "3")
+        assert [await read(fleet, since) for since in old] == [("3", 1)] * 2
+
+
+async def test_only_short_lived_rooms_are_offered_and_left_out(bus: RunningBus, tmp_path: Path) -> None:
+    async with bus.connect_as("ada") as ada, bus.connect_as("bob") as bob:
+        fleet = await create_room(ada, "fleet", 31 * DAY)
+        small = await create_room(ada, "small")
+        longer = await create_room(ada, "longer", 31 * DAY + 1)
+        for _ in range(20):
+            await fleet.send(os.urandom(50_000))
+            await small.send("hello")
+            await longer.send("hello")
+        await small.send(os.urandom(200_000))
+
+        sizes = await measure_backup_rooms(ada.admin)
+        assert sizes.short_lived.keys() == {fleet.id, small.id}
+        assert sizes.short_lived[fleet.id] > 1_000_000 > 10 * sizes.short_lived[small.id]
+        assert 0 < sizes.other_bytes < 100_000
+        with pytest.raises(ConstraintError, match="not short-lived"):
+            await back_up(bus, tmp_path / "backup", fleet, longer)
+        with pytest.raises(ForbiddenError):
+            await measure_backup_rooms(bob.admin)
+        with pytest.raises(ForbiddenError):
+            await back_up(bus, tmp_path / "backup", fleet, user="bob")
+
+
+async def test_backup_ends_while_a_kept_room_is_busy(bus: RunningBus, tmp_path: Path) -> None:
+    async def keep_sending() -> None:
+        while True:
+            await chat.send("more")
+
+    async with bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        chat = await ada.create_room("chat")
+        sender = asyncio.create_task(keep_sending())
+        await send(fleet, "123")
+        assert await back_up(bus, tmp_path / "backup", fleet)
+        assert not sender.done()
+        await cancel_tasks(sender)
+
+
+async def test_known_damage_in_messages_is_not_cleared(bus: RunningBus, tmp_path: Path) -> None:
+    damage = bus.node.state.damage
+    damage.report(Damage(kind="messages", detail="a report cannot be read"))
+    damage.report(Damage(kind="database", detail="repaired since"))
+    async with bus.connect_as("ada") as ada:
+        await back_up(bus, tmp_path / "partial", await create_room(ada, "fleet"))
+        assert "(messages: 1)" in str(damage.summary)
+        await back_up(bus, tmp_path / "complete")
+        assert damage.summary is None
+
+
+async def test_damaged_frame_in_a_kept_room_fails_the_backup(
+    data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Scrubber, "run", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(mirror, "STALL_TIMEOUT", 1.0)
+    async with run_bus(data_dir, users=["ada"]) as bus, bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        await send(await ada.create_room("chat"), "abcde")
+        await bus.stop()
+        flip_bit(first_block(data_dir, "messages"), occurrence=2)
+        await bus.start()
+        with pytest.raises(DataDamagedError, match="1 stored frame cannot be read"):
+            await back_up(bus, tmp_path / "backup", fleet)
+        assert list_streams(bus) == [STREAM]
+
+
+async def test_mirror_stays_within_the_storage_limit(data_dir: Path, tmp_path: Path) -> None:
+    flags = ["--nats-max-store=64M", "--write-rate-per-user=0"]
+    async with run_bus(data_dir, *flags, users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        chat = await ada.create_room("chat")
+        for _ in range(30):
+            await chat.send(os.urandom(900_000))
+        with pytest.raises(QuotaExceededError, match="--nats-max-store"):
+            await back_up(bus, tmp_path / "backup", fleet)
+        assert list_streams(bus) == [STREAM]
+
+
+async def test_no_mirror_outlives_a_crash(bus: RunningBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    supervisor = bus.node.broker.supervisor
+
+    async def crash() -> None:
+        await supervisor.backend.kill()
+        streams.extend(list_streams(bus))
+
+    streams: list[str] = []
+    run_while_mirrored(monkeypatch, crash)
+    async with bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        await send(await ada.create_room("chat"), "abc")
+        with pytest.raises(UnavailableError):
+            await back_up(bus, tmp_path / "backup", fleet)
+    assert mirror.MIRROR in streams
+    await eventually(lambda: supervisor.restarts and not supervisor.down_reason)
+    assert list_streams(bus) == [STREAM]

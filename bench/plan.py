@@ -52,6 +52,7 @@ class Plan:
     cluster_store_megabytes: int = 1000
     large_store_megabytes: int = 2000
     large_store_idle_seconds: float = 180.0
+    backup_store_megabytes: int = 1000
 
 
 QUICK = Plan(
@@ -99,4 +100,5 @@ QUICK = Plan(
     cluster_store_megabytes=120,
     large_store_megabytes=120,
     large_store_idle_seconds=0.0,
+    backup_store_megabytes=120,
 )

@@ -103,7 +103,7 @@ class RecordsPart(StrictModel):
 
 
 class LogHead(StrictModel):
-    """Manifest line for the head of one log."""
+    """Manifest line for the head of one log. `messages_omitted` marks a room whose messages the backup leaves out."""
 
     kind: Literal["head"] = "head"
     log: Annotated[str, Field(max_length=512)]
@@ -111,6 +111,7 @@ class LogHead(StrictModel):
     hash: Digest
     floor: Count = Field(default=0, exclude_if=lambda floor: not floor)
     """For a room, the last sequence that a restore must delete, because a purge passed it during the backup."""
+    messages_omitted: bool = Field(default=False, exclude_if=lambda omitted: not omitted)
 
 
 BackupPart = MessagesPart | BlobPart | RecordsPart

@@ -3,6 +3,7 @@
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from unibus._errors import BackupInvalidError
 from unibus._util.partial_files import plaintext_directory
@@ -17,6 +18,18 @@ from unibus.server.backup.verify import VerifiedState, verify
 from unibus.server.broker.process.temporary import trial_restore
 
 
+class FileReport(NamedTuple):
+    """The result of verifying a backup file.
+
+    Attributes:
+        damage: The damaged items. If there are none, the backup can be restored.
+        omitted_rooms: By id, the names of the rooms whose messages the backup leaves out.
+    """
+
+    damage: list[Damage]
+    omitted_rooms: dict[str, str]
+
+
 async def verify_backup(
     path: Path,
     *,
@@ -24,10 +37,9 @@ async def verify_backup(
     decrypt_with: Path | None = None,
     nats_server: Path | None = None,
     scratch: Path | None = None,
-) -> list[Damage]:
+    restore_messages: bool = SERVER_SUPPORTED,
+) -> FileReport:
     """Run the checks of `restore` on a backup file, continuing past damage where possible.
-
-    On a system that cannot run a node, messages are checked only against their hash.
 
     Args:
         path: The backup.
@@ -35,9 +47,8 @@ async def verify_backup(
         decrypt_with: The private key for an encrypted backup.
         nats_server: The binary that test-restores the messages; by default the installed one.
         scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
-
-    Returns:
-        The damaged items. If there are none, the backup can be restored.
+        restore_messages: Restore the messages on trial, which needs a system that can run a node. Otherwise they are
+            checked only against their hash.
 
     Raises:
         InvalidInputError: The backup cannot be decrypted.
@@ -45,35 +56,38 @@ async def verify_backup(
     """
     findings: list[Damage] = []
     report = findings.append
+    omitted_rooms: dict[str, str] = {}
     temporary = plaintext_directory(scratch) if decrypt_with else TemporaryDirectory(prefix=".unibus-", dir=scratch)
     with temporary as directory, catch_damage(report, "archive"):
         work_dir = Path(directory)
-        path = await decrypt_backup(path, decrypt_with, work_dir)
+        path = await decrypt_backup(path, decrypt_with, work_dir, progress)
         manifest = Manifest(work_dir / MANIFEST)
-        signature = _extract_for_checks(path, work_dir, progress, report)
+        signature = _extract_for_checks(path, work_dir, progress, report, with_messages=restore_messages)
         with catch_damage(report, "database"):
             bus = manifest.header().bus
             verified = verify(manifest, work_dir / "store.sqlite3", bus, partial(progress, "checking records"), report)
+            omitted_rooms = verified.omitted_rooms
             if signature is not None and DIRECTORY not in verified.damaged_logs:
                 with catch_damage(report, "archive"):
                     check_signer(verified, *signature)
         with catch_damage(report, "messages"):
-            progress("checking messages", 0, None)
             messages = manifest.messages()
-            if SERVER_SUPPORTED:
-                await trial_restore(work_dir / messages.name, stream_state(messages), nats_server)
-    return list({(damage.kind, damage.name): damage for damage in findings}.values())
+            if restore_messages:
+                checked = partial(progress, "checking messages")
+                await trial_restore(work_dir / messages.name, stream_state(messages), nats_server, checked)
+    distinct = {(damage.kind, damage.name): damage for damage in findings}
+    return FileReport(list(distinct.values()), omitted_rooms)
 
 
 def _extract_for_checks(
-    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
+    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler, *, with_messages: bool
 ) -> tuple[DeviceId, BackupSignature] | None:
     """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
     size = path.stat().st_size
     signature = None
     with path.open("rb") as file:
         archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
-        archive.extract_all(work_dir)
+        archive.extract_all(work_dir, with_messages=with_messages)
         with catch_damage(on_damage, "archive"):
             signature = archive.verify_signature()
     return signature

@@ -49,6 +49,8 @@ Raising `StorageUnavailableError` prevents the change.
 ReadLatest = Callable[[str, str, Sequence[str]], Awaitable[tuple[list[LatestFrame], int]]]
 """Called with an authorized user, a room and senders. Returns a page of last frames, and how many senders it covers."""
 
+ByteProgress = Callable[[int, int], object]
+"""Called with the bytes that are done, and their total."""
 
 RevokedAccess = tuple[str, str | None]
 """A user and the room that they lost access to, or None for the whole bus."""
@@ -206,6 +208,18 @@ class MessageExporter(Protocol):
 class VerifiableMessages(MessageExporter, Protocol):
     """A running stream whose snapshots can be tested."""
 
+    async def snapshot(self, path: Path, omitted: Set[str] = frozenset()) -> StreamState:
+        """Like `MessageExporter.snapshot`, without the messages of the `omitted` rooms.
+
+        Raises:
+            ConstraintError: This node cannot leave rooms out.
+            QuotaExceededError: The node has no space to copy the other rooms.
+            DataDamagedError: Some of the other rooms' frames cannot be read.
+        """
+
+    async def estimate_room_sizes(self) -> Mapping[str, int]:
+        """Return the bytes of each room that has messages, or nothing if this node cannot leave rooms out."""
+
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica in the cluster, and return those that are not confirmed intact."""
 
@@ -216,8 +230,12 @@ class VerifiableMessages(MessageExporter, Protocol):
             BrokerUnavailableError: A stream leader's replica is not intact, or a leader changed during the block.
         """
 
-    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+    async def check_snapshot(
+        self, path: Path, state: StreamState, progress: ByteProgress, *, is_partial: bool = False
+    ) -> str | None:
         """Restore the snapshot at `path` into a temporary nats-server, and compare it with the running stream.
+
+        A snapshot that `is_partial` must contain exactly the frames that `state` counts.
 
         Returns:
             A description of the messages that are lost, or None if there are none.

@@ -115,6 +115,18 @@ async def test_busy_rooms_take_turns_within_one_sweep(node: ServiceHarness) -> N
     assert [call[1] for call in effects.calls] == [first, second, first, second, second, second]
 
 
+async def test_sweep_finishes_purges_although_no_room_has_a_limit(node: ServiceHarness) -> None:
+    finished = asyncio.Event()
+
+    class PurgingEffects(RecordingEffects):
+        async def finish_purges(self) -> None:
+            finished.set()
+
+    loop = enforce_retention(node.store, claims(node), PurgingEffects(), time.time, RoundCounter(), INTERVAL)
+    async with run_loops(loop):
+        await eventually(finished.is_set)
+
+
 async def test_retention_pauses_during_migration(node: ServiceHarness) -> None:
     await set_retention(node.store, ROOM, RoomRetention(seconds=60))
     rounds, effects = RoundCounter(), RecordingEffects()

@@ -6,6 +6,7 @@ import pytest
 from tests.integration.server.broker.conftest import StartHarness
 from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, Member, login_of, try_login
 from unibus.server.broker.settings.options import BusAuth
+from unibus.server.broker.stream import floors
 
 
 async def _exchange(harness: BrokerHarness, member: Member) -> None:
@@ -37,6 +38,18 @@ async def test_jetstream_and_system_stay_isolated(start_harness: StartHarness) -
             with pytest.raises(nats.errors.NoRespondersError):
                 await connection.client.request(subject, b"")
         assert (await connection.publish())["seq"] == 1
+
+
+async def test_nobody_can_send_or_read_a_floor(start_harness: StartHarness) -> None:
+    harness = await start_harness(BusAuth.OFF)
+    conns = harness.broker.supervisor.running().conns
+    await floors.store_floor(conns, ROOM, 1)
+    async with harness.connect(Member()) as connection:
+        reply = await connection.client.request(floors.floor_subject(ROOM, 99), b"")
+        assert b"invalid room id" in reply.data
+        for room in (f"~{ROOM}", "*"):
+            assert "error" in (await connection.read(room)).response
+    assert (await floors.fetch_floors(conns, ROOM)).sequences == [1]
 
 
 async def test_disconnect_works(start_harness: StartHarness) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import struct
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -31,8 +32,9 @@ from unibus.server.backup.migration_source import export_bus
 from unibus.server.data_dir import MESSAGES_DIR
 
 POLL_INTERVAL = 0.5
-COUNT_TIMEOUT = 120.0
+COUNT_TIMEOUT = 30.0
 EXPIRED_SECONDS = 600
+_RAFT_SNAPSHOT_HEADER = struct.Struct("<QQI")  # term, index, and the length of the list of peers
 _CLIENT_TLS_SETTINGS = ("UNIBUS_TLS_CERT", "UNIBUS_TLS_KEY")
 
 
@@ -93,6 +95,8 @@ class FleetCluster:
         for node in others:
             shutil.rmtree(node.blocks)
             shutil.copytree(first.blocks, node.blocks)
+        for node in self.nodes:
+            _forget_empty_streams(node)
         os.sync()
         await self.start()  # nats-server indexes the blocks
         await asyncio.wait_for(self.wait_for(lambda health: bool(health.broker.stored_bytes), [first]), COUNT_TIMEOUT)
@@ -136,13 +140,14 @@ class FleetCluster:
         """Let the fleet's oldest ten minutes expire, wait until they are gone, and remove the limit again."""
         async with connect(self.url, OWNER, timeout=SEND_TIMEOUT) as owner:
             room = await owner.room("fleet")
+            (first,) = [message async for message in room.messages("start", limit=1, on_rejected=lambda _: None)]
+            self.oldest = first.sent_at.timestamp() + EXPIRED_SECONDS
             started = time.monotonic()
-            remaining = await count_frames(owner, room) - 0.995 * EXPIRED_SECONDS * REPORTS_PER_SECOND
-            self.oldest += EXPIRED_SECONDS
+            remaining = await count_frames(owner, room) - 0.997 * EXPIRED_SECONDS * REPORTS_PER_SECOND
             await room.set_retention(max_age=int(time.time() - self.oldest), max_bytes=None)
             while True:
                 with contextlib.suppress(UnavailableError):
-                    if await count_frames(owner, room) < remaining + reports_per_second * (time.monotonic() - started):
+                    if await count_frames(owner, room) <= remaining + reports_per_second * (time.monotonic() - started):
                         break
                 await asyncio.sleep(POLL_INTERVAL)
             await room.set_retention(max_age=None, max_bytes=None)
@@ -157,6 +162,16 @@ class FleetCluster:
     def count_megabytes_read(self) -> list[float]:
         """Return what each nats-server has read since its start, including from its sockets."""
         return [count_bytes_read(node.data) / MEGABYTE for node in self.nodes]
+
+
+def _forget_empty_streams(node: ClusterNode) -> None:
+    """Delete the Raft state of the streams that were empty, or nats-server would truncate the new blocks to match."""
+    for path in list((node.data / MESSAGES_DIR).glob("jetstream/SYS/_js_/S-*/snapshots/*")):
+        snapshot = path.read_bytes()
+        _, _, peer_bytes = _RAFT_SNAPSHOT_HEADER.unpack_from(snapshot)
+        _magic, _version, messages, *_ = snapshot[_RAFT_SNAPSHOT_HEADER.size + peer_bytes :]
+        if not messages:
+            shutil.rmtree(path.parents[1])
 
 
 @asynccontextmanager

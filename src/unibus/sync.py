@@ -18,7 +18,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import copy_context
 from dataclasses import dataclass, field, fields
 from datetime import datetime
-from functools import wraps
+from functools import partial, wraps
 from operator import attrgetter
 from pathlib import Path
 from types import TracebackType
@@ -30,6 +30,7 @@ from unibus import admin, queues
 from unibus._loop_thread import Executor, LoopThread
 from unibus._util.iterators import fail_after_interrupt
 from unibus._util.tasks import cancel_tasks
+from unibus.client._bots.handlers import call_blocking_handler
 from unibus.client._logs.listing import InvalidRoomHandler
 from unibus.client.messages import Payload, SignalPayload, StartPosition
 from unibus.client.spool.spool import spool_totals
@@ -256,7 +257,8 @@ class Queue(_Wrapper[queues.Queue]):
 
         async def work(threads: Executor) -> None:
             async def call(message: unibus.Message) -> Payload | None:
-                return await asyncio.wrap_future(threads.submit(copy_context().run, handler, _message(self, message)))
+                job = partial(copy_context().run, handler, _message(self, message))
+                return await asyncio.wrap_future(threads.submit(call_blocking_handler, job))
 
             stopping = asyncio.Event()
             task = asyncio.create_task(self._aio.work(call, concurrency=concurrency, stop=stopping, **options))

@@ -25,7 +25,7 @@ from unibus._util.sd_notify import extend_stop_timeout
 from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bots.handlers import call_with_timeout, is_last_attempt
+from unibus.client._bots.handlers import call_handler, is_last_attempt
 from unibus.client._bots.policy import (
     DEFAULT_HANDLER_TIMEOUT,
     AllowList,
@@ -420,7 +420,7 @@ class Bot:
             return self._explain_refusal(room, message, self._allow) if is_handled else ""
 
         async def call(_label: str, handler: _Handler, *arguments: object) -> bool:
-            await call_with_timeout(handler(*arguments), self._handler_timeout)
+            await call_handler(partial(handler, *arguments), self._handler_timeout)
             return True
 
         async def run_job(message: Message) -> None:
@@ -483,7 +483,7 @@ class Bot:
         try:
             if not await call:
                 await self._send_notice(room, message, notice)
-        except (Exception, SystemExit) as error:  # an outage, or a failure that the queue may retry
+        except Exception as error:  # an outage, or a failure that the queue may retry
             if not find_outage(error) and (is_last_attempt.get() or (isinstance(error, JobError) and not error.retry)):
                 await self._send_notice(room, message, notice)
             raise
@@ -572,10 +572,8 @@ class Bot:
     async def _call(self, label: str, handler: _Handler, *arguments: object) -> bool:
         """Run a handler and return whether it succeeded."""
         try:
-            await call_with_timeout(handler(*arguments), self._handler_timeout)
-        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if (task := asyncio.current_task()) is not None and task.cancelling():
-                raise
+            await call_handler(partial(handler, *arguments), self._handler_timeout)
+        except Exception as error:
             if (outage := find_outage(error)) is not None:  # not the handler's fault, so the caller may retry
                 raise outage from None
             cause = f": {error}" if isinstance(error, JobError) else ""

@@ -1,31 +1,80 @@
-"""Calls the handlers of bots and queues."""
+"""Calls the handlers of bots and queues, so that whatever a handler raises fails only that call."""
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import TypeVar
 
-from unibus.errors import JobError
+from unibus.errors import JobError, UnibusError
 
 T = TypeVar("T")
 _limit = ContextVar[asyncio.Timeout | None]("limit", default=None)
 is_last_attempt = ContextVar("is_last_attempt", default=False)  # of the job that this task runs
 
 
-async def call_with_timeout(call: Awaitable[T], timeout: float | None) -> T:
-    """Await a handler, and raise `JobError` if it takes longer than `timeout` seconds."""
+class HandlerAbortedError(Exception):
+    """Replaces a handler's exception that has a meaning of its own to asyncio, such as `SystemExit`."""
+
+
+async def call_handler(call: Callable[[], Awaitable[T]], timeout: float | None) -> T:
+    """Run a handler in a task of its own, and return its result.
+
+    In the caller's task, the handler's cancellations would look like the caller's. Before Python 3.13, even a failing
+    `asyncio.TaskGroup` leaves its task marked as cancelling.
+
+    Raises:
+        JobError: The handler took longer than `timeout` seconds.
+        asyncio.CancelledError: The caller was cancelled, and the handler has ended without a result.
+        Exception: The handler failed.
+    """
+    task = asyncio.create_task(_call_with_timeout(call, timeout), name="handler")
+    try:
+        return await task
+    except (Exception, asyncio.CancelledError) as error:
+        if not task.cancelled() and task.exception() is None:  # the handler finished just before the cancellation
+            return task.result()
+        if (caller := asyncio.current_task()) is not None and caller.cancelling():
+            raise asyncio.CancelledError from error
+        if task.cancelled():
+            raise HandlerAbortedError(describe_error(error)) from error
+        raise
+
+
+async def _call_with_timeout(call: Callable[[], Awaitable[T]], timeout: float | None) -> T:
     limit = asyncio.timeout(timeout)
-    token = _limit.set(limit)
+    _limit.set(limit)
     try:
         async with limit:
-            return await call
-    except TimeoutError as error:
+            return await call()
+    except (TimeoutError, asyncio.CancelledError) as error:  # the timeout raises either, depending on `cancelling()`
         if limit.expired():
             raise JobError(f"timed out after {timeout:g} s; raise --timeout (in Python, handler_timeout)") from error
         raise
-    finally:
-        _limit.reset(token)
+    except (Exception, KeyboardInterrupt):  # Ctrl-C interrupts whichever code is running
+        raise
+    except BaseException as error:  # `SystemExit`, as from argparse, would stop the event loop
+        raise HandlerAbortedError(describe_error(error)) from error
+
+
+def call_blocking_handler(call: Callable[[], T]) -> T:
+    """Call a handler in a worker thread, and raise only what an asyncio future can pass on."""
+    try:
+        return call()
+    except BaseException as error:  # Ctrl-C never reaches a worker thread
+        if isinstance(error, Exception) and not isinstance(error, StopIteration):
+            raise
+        raise HandlerAbortedError(describe_error(error)) from error
+
+
+def describe_error(error: BaseException) -> str:
+    """Return the text that a job keeps of its handler's exception."""
+    name = type(error).__name__
+    try:
+        text = str(error)
+    except Exception:  # noqa: BLE001 - `__str__` is the handler's code too
+        return name
+    return text if isinstance(error, UnibusError | HandlerAbortedError) else f"{name}: {text}".removesuffix(": ")
 
 
 def extend_timeout(seconds: float) -> None:

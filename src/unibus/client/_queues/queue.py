@@ -11,8 +11,7 @@ from functools import partial
 from typing import Literal, Protocol, Unpack
 
 from unibus._util.iterators import fail_after_cancel
-from unibus.client._bots.chains import handling
-from unibus.client._bots.handlers import call_with_timeout
+from unibus.client._bots.handlers import call_handler
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry
@@ -20,7 +19,7 @@ from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
 from unibus.client._queues.results import QUEUE_HEADER, ResultReader
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
-from unibus.client._queues.worker import Limits, Worker
+from unibus.client._queues.worker import JobSteps, Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
@@ -113,7 +112,8 @@ class Queue:
         Args:
             handler: Called with each job's message. The handler's result, unless None, is sent as a reply. If the
                 handler raises, the attempt has failed, and the room's members can read the error. An `UnavailableError`
-                does not count as an attempt. The handler is cancelled if the lease is lost, or by `cancel`.
+                does not count as an attempt. The handler runs in a task of its own, which is cancelled if the lease is
+                lost, or by `cancel`.
             concurrency: How many jobs this worker runs at once.
             attempts: How often a job is tried before it is marked as failed. An expired lease counts too.
             backoff: Seconds before the second attempt. The delay then doubles, up to five minutes.
@@ -161,16 +161,15 @@ class Queue:
             ) or explain_command_age(message.sent_at, datetime.now(UTC), max_age, "the maximum age")
             return reason or self._screen(message)
 
-        async def run_job(message: Message) -> None:
-            with handling(message):
-                if (reply := await call_with_timeout(handler(message), handler_timeout)) is not None:
-                    await self._reply(message, reply)
+        async def run_job(message: Message) -> Payload | None:
+            return await call_handler(partial(handler, message), handler_timeout)
 
         await self._log.session.sealer.require_writable()
         open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
         state = await open_queue()
         on_ready()
-        await Worker(self._log, state, open_queue, run_job, check_job, limits, stop or asyncio.Event()).run()
+        steps = JobSteps(check_job, run_job, self._reply)
+        await Worker(self._log, state, open_queue, steps, limits, stop or asyncio.Event()).run()
 
     async def _reply(self, job: Message, reply: Payload) -> None:
         key = secrets.token_urlsafe(12)  # a reply that was not acknowledged may still have been stored

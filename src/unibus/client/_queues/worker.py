@@ -18,19 +18,22 @@ from math import inf
 from typing import NamedTuple
 
 from unibus._util.tasks import cancel_tasks, wait_first
-from unibus.client._bots.handlers import is_last_attempt
+from unibus.client._bots.chains import handling
+from unibus.client._bots.handlers import describe_error, is_last_attempt
 from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
-from unibus.client.messages import START, Message, Position, frame_of
+from unibus.client.messages import START, Message, Payload, Position, frame_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
 from unibus.errors import BusRestoredError, JobError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
 OUTAGE_DELAY = 5.0  # seconds until a job that met an outage runs again
+LOST_LEASE_GRACE = 2.0
+"""Seconds that a handler may run on without its lease. One that has blocked the event loop is often about to return."""
 MAX_READ_DELAY = 2.0
 """Seconds by which a worker's reading may lag before it assumes that retention can have overtaken it."""
 _RESEND_DELAY = 1.0  # seconds
@@ -45,6 +48,20 @@ class Limits(NamedTuple):
     lease: float
 
 
+class JobSteps(NamedTuple):
+    """What a worker does with a job.
+
+    Attributes:
+        check: Returns None if the job is to be run, or else why it fails, or "" if it is to be dropped silently.
+        run: Calls the handler, and returns its reply or None.
+        reply: Stores the reply.
+    """
+
+    check: Callable[[Message], str | None]
+    run: Callable[[Message], Awaitable[Payload | None]]
+    reply: Callable[[Message, Payload], Awaitable[None]]
+
+
 def new_worker_id() -> str:
     """Return a unique name that also tells an operator where the worker runs."""
     host = "".join(char for char in socket.gethostname() if char.isascii() and (char.isalnum() or char in ".-"))
@@ -52,18 +69,14 @@ def new_worker_id() -> str:
 
 
 class Worker:
-    """One worker. `reopen` loads the queue's state again, after a restore or a revocation has invalidated the state.
-
-    `check` returns None if a job is to be run, or else why it fails, or "" if it is to be dropped silently.
-    """
+    """One worker. `reopen` loads the queue's state again, after a restore or a revocation has invalidated the state."""
 
     def __init__(
         self,
         queue: QueueLog,
         state: QueueState,
         reopen: Callable[[], Awaitable[QueueState]],
-        handler: Callable[[Message], Awaitable[None]],
-        check: Callable[[Message], str | None],
+        steps: JobSteps,
         limits: Limits,
         stop: asyncio.Event,
     ) -> None:
@@ -71,8 +84,7 @@ class Worker:
         self._queue = queue
         self._state = state
         self._reopen = reopen
-        self._handler = handler
-        self._check_message = check
+        self._steps = steps
         self._limits = limits
         self._stop = stop
         self._backlog = Backlog(state.waiting_after)
@@ -80,6 +92,7 @@ class Worker:
         self._held: set[str] = set()
         self._running: dict[str, asyncio.Task[None]] = {}
         self._messages: dict[str, Message] = {}  # of the running jobs
+        self._replying: set[str] = set()  # the running jobs whose handler has returned
         self._done: dict[str, JobRef] = {}
         self._failures: dict[str, Failure] = {}
         self._error: BaseException | None = None
@@ -186,8 +199,7 @@ class Worker:
         self._failures = {key: failure for key, failure in self._failures.items() if key in held}
         self._done = {key: ref for key, ref in self._done.items() if key in state.active or key in state.failed}
         for key in self._held - held.keys():
-            if (key in self._running and self._running[key].cancel()) or key in self._done:
-                log.warning("lost the lease of job %s to another worker", key)
+            self._on_lease_end(key)
         self._held = set(held)
         for key, job in held.items():
             if len(self._running) >= self._limits.concurrency or self._leaving or self._stop.is_set():
@@ -201,8 +213,26 @@ class Worker:
             self._needs_refill.set()
         self._changed.set()
 
+    def _on_lease_end(self, key: str) -> None:
+        task = self._running.get(key)
+        if task is not None or key in self._done:
+            log.warning(
+                "lost the lease of job %s to another worker; unless a worker was suspended or offline, a handler has "
+                "probably blocked the event loop: move blocking calls into asyncio.to_thread, or raise the lease",
+                key,
+            )
+        if task is not None and key in self._messages:
+            asyncio.get_running_loop().call_later(LOST_LEASE_GRACE, self._cancel_lost_job, key, task)
+        elif task is not None:  # its handler has not started
+            task.cancel()
+
+    def _cancel_lost_job(self, key: str, task: asyncio.Task[None]) -> None:
+        if key not in self._held and key not in self._replying:  # a finished job's result counts without a lease
+            task.cancel()
+
     def _on_job_end(self, key: str, task: asyncio.Task[None]) -> None:
         del self._running[key]
+        self._replying.discard(key)
         self._messages.pop(key, None)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._error = error
@@ -231,7 +261,7 @@ class Worker:
             self._failures[job.id] = failure
 
     def _check(self, message: Message) -> str | None:
-        reason = self._check_message(message)
+        reason = self._steps.check(message)
         if reason is not None:
             return reason
         return self._state.explain_erased(message.id, message.position.sequence)
@@ -245,10 +275,11 @@ class Worker:
             return _refuse(job, label, message.sender_id, reason) if reason else None
         is_last_attempt.set(attempts >= limit)
         try:
-            await self._handler(message)
-        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if (task := asyncio.current_task()) is not None and task.cancelling():
-                raise asyncio.CancelledError from error
+            with handling(message):
+                if (reply := await self._steps.run(message)) is not None:
+                    self._replying.add(job.id)
+                    await self._steps.reply(message, reply)
+        except Exception as error:
             if isinstance(outage := find_outage(error), RollbackError):
                 raise outage from None
             if outage is not None:
@@ -264,7 +295,7 @@ class Worker:
             final = isinstance(error, JobError) and not error.retry
             delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
             expected = isinstance(error, UnibusError)
-            text = shorten_error(str(error) if expected else f"{type(error).__name__}: {error}".removesuffix(": "))
+            text = shorten_error(describe_error(error))
             outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
             log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=not expected)
             return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)

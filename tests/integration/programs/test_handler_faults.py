@@ -1,0 +1,235 @@
+"""Whatever a handler does wrong costs only its own attempts, in workers, bots and request handlers."""
+
+import asyncio
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from typing import Any, NoReturn
+
+import pytest
+
+from tests.support.polling import wait_until
+from unibus import Bot, Message, Request, sync
+from unibus.errors import JobError, RequestDeclinedError
+from unibus.testing import TemporaryBus
+
+pytestmark = pytest.mark.changes_bus
+
+TIMEOUT = 30
+
+
+class UnprintableError(Exception):
+    def __str__(self) -> str:
+        raise AttributeError
+
+
+class Abort(BaseException):
+    pass
+
+
+def throw(error: BaseException) -> NoReturn:
+    raise error
+
+
+async def fail_in_task_group() -> None:
+    async def fail() -> None:
+        raise ValueError
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(fail())
+
+
+async def fail_after_task_group() -> None:
+    with suppress(ExceptionGroup):
+        await fail_in_task_group()
+    raise ValueError
+
+
+async def await_cancelled_future() -> None:
+    future = asyncio.Future[None]()
+    future.cancel()
+    await future
+
+
+async def cancel_own_task() -> None:
+    task = asyncio.current_task()
+    assert task is not None
+    task.cancel()
+
+
+async def cancel_own_task_and_wait() -> None:
+    await cancel_own_task()
+    await asyncio.sleep(TIMEOUT)
+
+
+RAISED: dict[str, Callable[[], Any]] = {
+    "exception": lambda: throw(ValueError()),
+    "own-timeout": lambda: throw(TimeoutError()),
+    "unprintable": lambda: throw(UnprintableError()),
+    "stop-iteration": lambda: next(iter(())),
+    "cancelled-error": lambda: throw(asyncio.CancelledError()),
+    "cancelled-thread": lambda: throw(CancelledError()),
+    "exit": lambda: sys.exit(2),
+    "generator-exit": lambda: throw(GeneratorExit()),
+    "base-exception": lambda: throw(Abort()),
+    "base-exception-group": lambda: throw(BaseExceptionGroup("group", [Abort()])),
+}
+FAULTS: dict[str, Callable[[], Awaitable[None]]] = RAISED | {
+    "task-group": fail_in_task_group,
+    "after-task-group": fail_after_task_group,
+    "cancelled-future": await_cancelled_future,
+    "cancel-self": cancel_own_task,
+    "cancel-self-and-wait": cancel_own_task_and_wait,
+    "exit-in-thread": lambda: asyncio.to_thread(sys.exit, 2),
+}
+BLOCKING_FAULTS = RAISED | {"keyboard-interrupt": lambda: throw(KeyboardInterrupt())}
+
+
+class Handler:
+    """Commits the fault that a message names, and records its calls."""
+
+    def __init__(self) -> None:
+        self.calls: list[str] = []
+
+    async def handle(self, message: Message | Request) -> str | None:
+        self.calls.append(message.text)
+        if message.text not in FAULTS:
+            return "fine"
+        await FAULTS[message.text]()
+        return None
+
+
+@contextmanager
+def working(room: sync.Room, handler: Callable[[Message], Awaitable[Any]], **options: Any) -> Iterator[None]:
+    """Run an asyncio worker in the event loop of the room's client."""
+    ready = threading.Event()
+
+    async def start() -> asyncio.Task[None]:
+        queue = (await room.client.aio.room(room.id)).queue("q")
+        return asyncio.create_task(queue.work(handler, on_ready=ready.set, **options))
+
+    async def stop() -> None:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+    task = room.client.run(start())
+    try:
+        assert ready.wait(TIMEOUT)
+        yield
+    finally:
+        room.client.run(stop())
+
+
+def assert_each_fails_twice(queue: sync.Queue, faults: list[str], calls: list[str]) -> None:
+    for fault in faults:
+        with pytest.raises(JobError, match="failed"):
+            queue.submit(fault, timeout=TIMEOUT)
+    queue.submit("next", timeout=TIMEOUT)
+    assert calls == [*(fault for fault in faults for _ in range(2)), "next"]
+    assert [(job.state, job.attempts) for job in queue.jobs()] == [("failed", 2)] * len(faults)
+
+
+def test_worker(room: sync.Room, caplog: pytest.LogCaptureFixture) -> None:
+    handler = Handler()
+    with working(room, handler.handle, attempts=2, backoff=0):
+        assert_each_fails_twice(room.queue("q"), list(FAULTS), handler.calls)
+    assert caplog.text.count("giving up") == len(FAULTS)
+    errors = {job.message.text: job.error for job in room.queue("q").jobs()}
+    assert (errors["exit"], errors["cancel-self"]) == ("SystemExit: 2", "CancelledError")
+
+
+def test_blocking_worker(room: sync.Room) -> None:
+    calls: list[str] = []
+    stop = threading.Event()
+
+    def handle(message: sync.Message) -> None:
+        calls.append(message.text)
+        BLOCKING_FAULTS.get(message.text, lambda: None)()
+
+    with ThreadPoolExecutor() as threads:
+        worker = threads.submit(room.queue("q").work, handle, attempts=2, backoff=0, stop=stop)
+        try:
+            assert_each_fails_twice(room.queue("q"), list(BLOCKING_FAULTS), calls)
+        finally:
+            stop.set()
+    worker.result()
+
+
+@pytest.mark.parametrize("queue", [None, "q"])
+def test_bot_commands(bus: TemporaryBus, room: sync.Room, handle: str, queue: str | None) -> None:
+    handler = Handler()
+    bot = Bot(queue=queue, attempts=1)
+
+    @bot.command("run")
+    async def run(message: Message, text: str) -> None:
+        handler.calls.append(text)
+        await FAULTS[text]() if text in FAULTS else await message.reply("fine")
+
+    def read_replies() -> list[str]:
+        return [message.text for message in room.history(100) if message.reply_to]
+
+    with bus.run_bot(bot, handle):
+        for text in [*FAULTS, "next"]:
+            room.send(f"/run {text}")
+        wait_until(lambda: "fine" in read_replies(), lambda: handler.calls[:50], TIMEOUT)
+    assert handler.calls == [*FAULTS, "next"]
+    assert ["failed" in reply for reply in read_replies()] == [True] * len(FAULTS) + [False]
+
+
+def test_request_handler(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = Bot()
+    bot.on_request(Handler().handle)
+    with bus.run_bot(bot, handle):
+        for fault in FAULTS:
+            with pytest.raises(RequestDeclinedError, match="the handler failed"):
+                room.request(handle, fault, timeout=TIMEOUT)
+        assert room.request(handle, "next", timeout=TIMEOUT) == b"fine"
+
+
+def test_result_and_timeout_after_a_failed_task_group(room: sync.Room) -> None:
+    async def handle(message: Message) -> str:
+        with suppress(ExceptionGroup):
+            await fail_in_task_group()
+        if message.text == "hang":
+            await asyncio.Event().wait()
+        time.sleep(0.2)  # noqa: ASYNC251 - a timeout cannot interrupt this, so the result counts
+        return "recovered"
+
+    with working(room, handle, attempts=1, handler_timeout=0.1):
+        with pytest.raises(JobError, match="timed out"):
+            room.queue("q").submit("hang", timeout=TIMEOUT)
+        reply = room.queue("q").submit("block", timeout=TIMEOUT)
+    assert reply is not None
+    assert reply.text == "recovered"
+
+
+@pytest.mark.parametrize("replies_itself", [False, True])
+def test_handler_that_blocks_the_loop_keeps_its_result(
+    bus: TemporaryBus, room: sync.Room, caplog: pytest.LogCaptureFixture, *, replies_itself: bool
+) -> None:
+    started = threading.Event()
+    taken_over = threading.Event()
+
+    async def block(message: Message) -> str | None:
+        started.set()
+        assert taken_over.wait(TIMEOUT)
+        if not replies_itself:
+            return "finished"
+        await message.reply("finished")
+        return None
+
+    async def hang(_message: Message) -> None:
+        taken_over.set()
+        await asyncio.Event().wait()
+
+    with sync.connect(profile=bus.profile("alice")) as starved, working(starved.room(room.id), block, lease=1):
+        room.send("job")
+        assert started.wait(TIMEOUT)
+        with working(room, hang):
+            wait_until(lambda: not list(room.queue("q").jobs()), "the job's result", TIMEOUT)
+    assert [message.text for message in room.history()] == ["job", "finished"]
+    assert "blocked the event loop" in caplog.text

@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Set
 from contextlib import aclosing
 from datetime import datetime
+from typing import NamedTuple
 
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import (
@@ -49,6 +50,11 @@ _MAX_NEIGHBOURS = 1000  # a member can invent any number of queues
 _MAX_SKIPPED_FRAMES = 1000  # reading past this many costs about as much as opening another delivery
 
 log = logging.getLogger("unibus.client")
+
+
+class _StoredCheckpoint(NamedTuple):
+    snapshot: Snapshot
+    age: float = 0.0  # seconds since it was sent
 
 
 class QueueLog:
@@ -281,22 +287,25 @@ class QueueLog:
         """Return the current state, creating the queue if necessary. Workers that create it concurrently agree."""
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
         start = START if since == Bookmark(START) else await self.locate(since)
-        if (snapshot := await self._find_checkpoint()) is None:
+        if (checkpoint := await self._find_checkpoint()) is None:
             if refuse_old_jobs:
                 await self._check_first_job()
             start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
             place = (start.sequence, start.offset)
             await self.send(snapshot := Snapshot(through=place, start=place, start_time=start_time))
             await self.report_expired(QueueState(snapshot, 0), place)
-        return await self._replay(snapshot)
+            checkpoint = _StoredCheckpoint(snapshot)
+        return await self._replay(checkpoint)
 
     async def load(self, *, evicted: bool = True) -> QueueState | None:
         """Return the current state, with its `evicted` jobs, or None if the queue has never had a worker."""
-        if (snapshot := await self._find_checkpoint()) is None:
+        if (checkpoint := await self._find_checkpoint()) is None:
             return None
+        snapshot = checkpoint.snapshot
         if evicted and snapshot.has_evicted:
-            snapshot = Snapshot(through=snapshot.start, start=snapshot.start, start_time=snapshot.start_time)
-        return await self._replay(snapshot, keep_evicted=True)
+            first = Snapshot(through=snapshot.start, start=snapshot.start, start_time=snapshot.start_time)
+            checkpoint = _StoredCheckpoint(first)
+        return await self._replay(checkpoint, keep_evicted=True)
 
     def not_found(self) -> NotFoundError:
         """Return the error for a queue that `load` did not find."""
@@ -377,7 +386,7 @@ class QueueLog:
     async def _check_first_job(self) -> None:
         """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
         first = await self._find_first_job()
-        if first is not None and time.time() - first.sent_at.timestamp() > MAX_FIRST_JOB_AGE:
+        if first is not None and _age_of(first) > MAX_FIRST_JOB_AGE:
             erased = self.find_erased(range(first.position.sequence, MAX_NUMBER))
             doubt = ""
             if erased:
@@ -394,14 +403,18 @@ class QueueLog:
             start, _ = await anext(frames)
             return start.bookmark.position if start else START
 
-    async def _replay(self, snapshot: Snapshot, *, keep_evicted: bool = False) -> QueueState:
-        state = QueueState(snapshot, time.monotonic(), keep_evicted=keep_evicted)
+    async def _replay(self, checkpoint: _StoredCheckpoint, *, keep_evicted: bool = False) -> QueueState:
+        """Apply the stored events after a checkpoint. Unlike those that arrive live, their retry delays have begun."""
+        state = QueueState(checkpoint.snapshot, time.monotonic(), keep_evicted=keep_evicted)
+        state.backdate_delays(state.active, checkpoint.age, time.monotonic())
         async with aclosing(self.read_after(state.through)) as messages:
             async for message in messages:
-                self.apply(state, message)
+                if isinstance(event := self.apply(state, message), Update) and event.failed:
+                    failed = [failure.id for failure in event.failed]
+                    state.backdate_delays(failed, _age_of(message), time.monotonic())
         return state
 
-    async def _find_checkpoint(self) -> Snapshot | None:
+    async def _find_checkpoint(self) -> _StoredCheckpoint | None:
         """Return the latest valid checkpoint, searching backwards in growing steps, or None if the queue is new.
 
         If retention or a revocation has left claims but no checkpoint, return an empty checkpoint to replay them from.
@@ -417,10 +430,11 @@ class QueueLog:
                     end = start.after if start else end
                     for message in messages:
                         if isinstance(event := self.event_in(message), Snapshot):
-                            latest = self._verify_checkpoint(message, event) or latest
+                            if snapshot := self._verify_checkpoint(message, event):
+                                latest = _StoredCheckpoint(snapshot, _age_of(message))
                         # Replaying such an update moves the cursor, which shows where the waiting jobs begin.
                         elif isinstance(event, Update) and (event.claim or event.done):
-                            fallback = Snapshot()
+                            fallback = _StoredCheckpoint(Snapshot())
             if latest is not None:
                 return latest
             count = min(count * _GROWTH, MAX_NUMBER)
@@ -451,3 +465,8 @@ class QueueLog:
     async def fetch_frame(self, sequence: int) -> dict[str, Message]:
         """Return the messages of one frame that are not deleted or expired, by id."""
         return {message.id: message async for message in self.read_frames([sequence])}
+
+
+def _age_of(message: Message) -> float:
+    """Return the seconds since a message was signed, or 0 if its sender's clock is ahead."""
+    return max(0.0, time.time() - message.sent_at.timestamp())

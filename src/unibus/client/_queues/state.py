@@ -107,6 +107,13 @@ class QueueState:
             self._due_at[key] = now + half + min(now - sent_at, half + RECONNECT_TIME)
             self._awaiting_round_trip.remove(key)
 
+    def backdate_delays(self, job_ids: Iterable[str], age: float, now: float) -> None:
+        """Note that the retry delays of these jobs began at least `age` seconds ago. Leases are not affected."""
+        for job_id in job_ids:
+            if (job := self.active.get(job_id)) and not job.worker:
+                remaining = max(0.0, job.wait - age)
+                self._due_at[job_id] = min(self._due_at[job_id], now + remaining)
+
     def choose_candidates(
         self, worker: str, count: int, waiting: Iterable[JobRef], now: float
     ) -> tuple[tuple[tuple[str, int], ...], tuple[JobRef, ...]]:

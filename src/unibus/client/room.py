@@ -1045,6 +1045,12 @@ def check_deletable(room: Room, message: Message) -> None:
     check_may_delete(room._log.state, room._context.user, message.sender_id)  # noqa: SLF001 - not public API
 
 
+def explain_send_delay(room: Room) -> str | None:
+    """Return the error that holds the room's queued messages back, if one is known."""
+    error = room._session.outbox.transient_error  # noqa: SLF001 - a method would be public API
+    return None if error is None else error.message
+
+
 def ignore_requests(room: Room) -> None:
     """Keep `room.signals` from declining requests, which another process with this identity may answer."""
     room._session.signals.declines_requests = False  # noqa: SLF001 - not public API

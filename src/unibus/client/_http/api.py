@@ -106,6 +106,11 @@ class ControlApi:
         """The current node's URL."""
         return self.nodes.current
 
+    @property
+    def has_clock_stepped(self) -> bool:
+        """Whether the wall clock has jumped since a node last accepted a signed request."""
+        return self._session.has_clock_stepped
+
     async def open(self) -> None:
         """Open the HTTP session."""
         await self._session.open(self.url)

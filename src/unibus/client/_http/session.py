@@ -144,6 +144,15 @@ class SignedSession:
         self._session: aiohttp.ClientSession | None = None
         self._proxy_for = lru_cache(MAX_NODES)(proxy_for)
         self._nonces = ServerNonceCache(time.monotonic)
+        self._accepted_offset = self._read_clock_offset()  # at the last signed request that a node accepted
+
+    @property
+    def has_clock_stepped(self) -> bool:
+        """Whether the wall clock has jumped since a node last accepted it. Waking from suspend can look the same."""
+        return abs(self._read_clock_offset() - self._accepted_offset) > MAX_CLOCK_SKEW
+
+    def _read_clock_offset(self) -> float:
+        return self._clock() - time.monotonic()
 
     async def open(self, node: URL) -> None:
         """Open the session for `node` and its peers."""
@@ -202,6 +211,7 @@ class SignedSession:
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
             session = self.require_open()
             request_headers = dict(headers or {})
+            clock_offset = self._read_clock_offset()
             created = int(self._clock())
             middlewares = []
             if bus is not None:
@@ -227,6 +237,7 @@ class SignedSession:
             self._nonces.update(node, result.headers.getall(NONCE_HEADER, ()))
             if 200 <= result.status < 300:
                 if bus is not None:  # an unsigned request succeeds despite a wrong clock
+                    self._accepted_offset = clock_offset
                     outage_log().record_success("http")
                 return result
             async with result:

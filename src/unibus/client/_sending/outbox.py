@@ -132,6 +132,11 @@ class Outbox:
         """Whether the queue is above its high-water mark."""
         return self._queue.size > HIGH_WATER_BYTES
 
+    @property
+    def transient_error(self) -> UnibusError | None:
+        """Why the outbox cannot seal or publish at the moment, such as a wrong clock. It keeps trying."""
+        return self._transient_error
+
     def enqueue(self, data: bytes) -> PublishFuture:
         """Queue one message; see `Room.send_nowait`."""
         if self._closed:

@@ -116,6 +116,7 @@ class FrameSealer:
             ForbiddenError: The room is archived, or this identity is only a reader.
             NotFoundError: This identity is no longer a member.
             UnknownUserError: This identity was revoked.
+            SignatureStaleError: The clock has jumped, and is now wrong.
         """
         context = self._context
         room = self._room
@@ -128,7 +129,8 @@ class FrameSealer:
         while True:
             generation = self._stale_generation
             directory = context.directory
-            if refresh or generation > self._synced_generation:
+            # Only a signed request checks the clock. Readers would skip a frame with a wrong date as expired.
+            if refresh or generation > self._synced_generation or context.api.has_clock_stepped:
                 await room.catch_up()
                 refresh = False
                 has_synced = True

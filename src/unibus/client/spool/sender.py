@@ -16,7 +16,7 @@ from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus.client._sending.batching import PublishFuture
 from unibus.client.client import Client, is_link_slow
 from unibus.client.messages import Receipt
-from unibus.client.room import Room
+from unibus.client.room import Room, explain_send_delay
 from unibus.client.spool.file import FileThread, NewerSpoolError, SpoolFile, SpoolUsageError
 from unibus.errors import ForbiddenError, NotFoundError, SpoolError, UnavailableError, UnibusError, UnknownUserError
 
@@ -24,7 +24,6 @@ POLL_INTERVAL = 0.25  # seconds between checks for the messages and the lock of 
 STALL_NOTICE_SECONDS = 2.0
 MAX_RECONNECT_DELAY = 10.0  # seconds
 MAX_RETRY_AFTER = 60.0  # seconds; a proxy's mistake must not stop the sending for a day
-MAX_CLOCK_STEP = 60.0  # seconds
 
 Connector = Callable[[str | None], AbstractAsyncContextManager[Client]]
 """Connects to the bus. The argument is the bus id that the spool has recorded, if any."""
@@ -148,7 +147,6 @@ class SpoolSender:
 
     async def _connect_and_send(self) -> None:
         started_at = time.monotonic()
-        clock_offset = time.time() - started_at
         self._has_verified_bus = False
         async with AsyncExitStack() as stack:
             # Only the client's own timeout ends a connection attempt, because that timeout allows for a slow line.
@@ -162,9 +160,6 @@ class SpoolSender:
             # Connecting is no stall, and logging in to NATS will take about as many round trips again.
             self._progress_at += 2 * (time.monotonic() - started_at)
             while await self._wait_for_turn():
-                # Only a new connection checks the clock. Readers would skip a message with a wrong date as expired.
-                if abs(time.time() - time.monotonic() - clock_offset) > MAX_CLOCK_STEP:
-                    return
                 await self._send_batch(client, room)
 
     async def _open_client(self, stack: AsyncExitStack) -> Client:
@@ -217,7 +212,7 @@ class SpoolSender:
             # The library goes on after a frame whose outcome it cannot find out, so later messages would overtake that
             # frame's. Such a frame has been unacknowledged for minutes, and by then nothing is queued behind it.
             _withdraw_queued(futures, keep=len(receipts) + 1)
-            await self._wait_while_progressing(collector, client)
+            await self._wait_while_progressing(collector, client, room)
         finally:
             _withdraw_queued(futures, keep=len(receipts))
             await cancel_tasks(collector)
@@ -238,13 +233,13 @@ class SpoolSender:
         self._progress_at = time.monotonic()
         log.error("dropped message %d of the spool %s, because it is damaged", message_id, self._file.path)
 
-    async def _wait_while_progressing(self, collector: "asyncio.Task[None]", client: Client) -> None:
+    async def _wait_while_progressing(self, collector: "asyncio.Task[None]", client: Client, room: Room) -> None:
         started_at = time.monotonic()
         while not collector.done():
             if is_link_slow(client):  # giving up on a large message would block the spool for good
                 self._progress_at = time.monotonic()
             elif time.monotonic() - started_at > STALL_NOTICE_SECONDS:
-                self._set_stall_reason(client.connection_error or "no acknowledgement yet")
+                self._set_stall_reason(client.connection_error or explain_send_delay(room) or "no acknowledgement yet")
             if self._is_out_of_patience():
                 return
             await asyncio.wait([collector], timeout=POLL_INTERVAL)

@@ -2,7 +2,6 @@
 
 import asyncio
 import sqlite3
-import time
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import unibus.sync
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.cli_devices import history
+from tests.support.clocks import SteppedClock
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.spools import count_waiting, save
@@ -76,15 +76,15 @@ async def test_nothing_is_sent_while_the_clock_is_wrong(
         return await spool.count_waiting() == 0
 
     await asyncio.to_thread(ada.run_ok, "room", "retention", room, "--age", "12h")
-    real_time = time.time
+    clock = SteppedClock(monkeypatch)
     async with unibus.spool(room, path, **online) as spool:
         await spool.send("before")
         await eventually(is_empty)
-        with monkeypatch.context() as patch:
-            patch.setattr(time, "time", lambda: real_time() - 86_400)
-            await spool.send("during")
-            assert "clock" in await eventually(lambda: spool.stall_reason)
-            assert await spool.count_waiting() == 1
+        clock.offset = -86_400
+        await spool.send("during")
+        assert "clock" in await eventually(lambda: spool.stall_reason)
+        assert await spool.count_waiting() == 1
+        clock.offset = 0
     assert history(ada, room) == ["before", "during"]
 
 

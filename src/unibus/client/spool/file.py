@@ -53,6 +53,10 @@ class SpoolUsageError(InvalidInputError):
     """The spool cannot be used with this key, bus or room. Unlike its base class, it never comes from a node."""
 
 
+class SpoolAccessError(SpoolError):
+    """The file is intact, but cannot be used at the moment, for example because the disk is full."""
+
+
 class NewerSpoolError(UpgradeRequiredError):
     """A newer unibus has changed the spool's format."""
 
@@ -253,7 +257,7 @@ class SpoolFile:
             remedy = "check that the disk has free space, and that the directory is writable"
             if name.startswith("SQLITE_BUSY"):
                 remedy = "end the program that keeps it locked"
-            raise SpoolError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
+            raise SpoolAccessError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
 
     def _foreign_file_error(self) -> SpoolError:
         return SpoolError(f"{self.path} is not a spool, or its start is damaged: use another file")

@@ -17,7 +17,7 @@ from unibus.client._sending.batching import PublishFuture
 from unibus.client.client import Client, is_link_slow
 from unibus.client.messages import Receipt
 from unibus.client.room import Room, explain_send_delay
-from unibus.client.spool.file import FileThread, NewerSpoolError, SpoolFile, SpoolUsageError
+from unibus.client.spool.file import FileThread, NewerSpoolError, SpoolAccessError, SpoolFile, SpoolUsageError
 from unibus.errors import ForbiddenError, NotFoundError, SpoolError, UnavailableError, UnibusError, UnknownUserError
 
 POLL_INTERVAL = 0.25  # seconds between checks for the messages and the lock of other programs
@@ -37,6 +37,8 @@ def is_final(error: Exception, *, has_verified_bus: bool) -> bool:
     The base classes cannot decide this, because a node, a proxy or a wrong clock can cause errors of nearly every one.
     Before the bus is verified, "not found" and "forbidden" are not about the room: the node may have no data yet.
     """
+    if isinstance(error, SpoolAccessError):
+        return False
     if isinstance(error, SpoolError | SpoolUsageError | NewerSpoolError | UnknownUserError):
         return True
     return has_verified_bus and isinstance(error, ForbiddenError | NotFoundError)
@@ -72,6 +74,7 @@ class SpoolSender:
         self._connect = connect
         self._patience = patience
         self._last_id: int | None = None  # set when the input ends: later messages are left to those who saved them
+        self._stored_through: int | None = None  # the last message that the bus has stored, until it is deleted
         self._progress_at = time.monotonic()
         self._is_connecting = False
         self._has_verified_bus = False  # in the current attempt
@@ -97,8 +100,11 @@ class SpoolSender:
 
     async def run(self) -> None:
         """Send until the input has ended. Raise a final error at once, and after the input any error but an outage."""
-        while await self._wait_for_turn():
+        while True:
             try:
+                await self._delete_stored()  # if this failed before, the batch must not be sent again
+                if not await self._wait_for_turn():
+                    return
                 await self._connect_and_send()
             except Exception as error:
                 if is_final(error, has_verified_bus=self._has_verified_bus):
@@ -222,10 +228,17 @@ class SpoolSender:
             if receipts:
                 self.sent_count += len(receipts)
                 self.last_receipt = receipts[-1]
-                await self._file.run(SpoolFile.delete_through, batch[len(receipts) - 1].id)
-                self._progress_at = time.monotonic()
-                self._delays = backoff_delays(cap=MAX_RECONNECT_DELAY)
-                self._set_stall_reason(None)
+                self._stored_through = batch[len(receipts) - 1].id
+                await self._delete_stored()
+
+    async def _delete_stored(self) -> None:
+        if self._stored_through is None:
+            return
+        await self._file.run(SpoolFile.delete_through, self._stored_through)
+        self._stored_through = None
+        self._progress_at = time.monotonic()
+        self._delays = backoff_delays(cap=MAX_RECONNECT_DELAY)
+        self._set_stall_reason(None)
 
     async def _drop(self, message_id: int) -> None:
         await self._file.run(SpoolFile.delete, message_id)

@@ -161,14 +161,15 @@ async def spool(
     power cut. Several programs can share the file, including `unibus send --spool`.
 
     While the block runs, the spool retries after every failure, and logs the reason to `unibus.client`. The exceptions
-    are the bus's refusal of this key or room, and a file that cannot be used. `Spool.send` then raises that error.
+    are the bus's refusal of this key or room, and a damaged file. `Spool.send` then raises that error. While the disk
+    is full, `Spool.send` raises too, but the spool continues once there is space.
 
     Args:
         room: The room's name or id, or `@HANDLE` for a direct room, which is created if necessary.
         path: The file, which is created if necessary. Other users must not be able to write to its directory.
         patience: Leaving the block waits for the saved messages, until none has been stored for this many seconds.
-            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. Ctrl-C and
-            cancellation do not wait.
+            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. An exception
+            and `sys.exit` wait too, but Ctrl-C and cancellation do not.
         url: As for `connect`.
         identity: As for `connect`.
         profile: As for `connect`.
@@ -241,7 +242,7 @@ async def _run_spool(file: FileThread, sender: SpoolSender) -> AsyncIterator[Spo
     opened = Spool(file, sender)
     try:
         yield opened
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         try:
             await opened._drain()  # the messages from before the error can still be sent
         except UnibusError as failure:

@@ -2,7 +2,8 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing
+import sys
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.cli_devices import history
 from tests.support.clocks import SteppedClock
+from tests.support.full_disk import full_disk
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.spools import count_waiting, save
@@ -132,6 +134,41 @@ def test_error_in_the_block_still_sends(ada: CliUser, room: str, path: Path, onl
         spool.send("before")
         raise ZeroDivisionError
     assert history(ada, room) == ["before"]
+
+
+def test_exit_in_the_block_still_sends(ada: CliUser, room: str, path: Path, online: dict[str, Any]) -> None:
+    async def report() -> None:
+        async with unibus.spool(room, path, **online) as spool:
+            await spool.send("asyncio")
+            sys.exit(3)
+
+    with pytest.raises(SystemExit, match="3"):
+        asyncio.run(report())
+    assert history(ada, room) == ["asyncio"]
+    with pytest.raises(SystemExit, match="3"), unibus.sync.spool(room, path, **online) as spool:  # noqa: PT012 - the subject
+        spool.send("blocking")
+        sys.exit(3)
+    assert history(ada, room) == ["asyncio", "blocking"]
+
+
+async def test_recovers_from_a_full_disk_and_repeats_nothing(
+    ada: CliUser, room: str, path: Path, online: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delete_through = spool_file.SpoolFile.delete_through
+    attempts: list[int] = []
+
+    def fill_disk_and_delete(file: spool_file.SpoolFile, message_id: int) -> None:
+        attempts.append(message_id)
+        with full_disk() if len(attempts) <= 3 else nullcontext():
+            delete_through(file, message_id)
+
+    monkeypatch.setattr(spool_file.SpoolFile, "delete_through", fill_disk_and_delete)
+    async with unibus.spool(room, path, **online) as spool:
+        await spool.send("in flight")
+        assert "free space" in await eventually(lambda: spool.stall_reason)
+        await eventually(lambda: spool.stall_reason is None)
+        await spool.send("later")
+    assert history(ada, room) == ["in flight", "later"]
 
 
 def test_ctrl_c_does_not_wait(path: Path, online: dict[str, Any]) -> None:

@@ -24,6 +24,7 @@ from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
 from unibus._errors import StartupError
+from unibus._util.tasks import retrieve_exception, wait_shielded
 
 _OPERATIONS_PER_TURN = 16
 MAX_LINE_BYTES = 2**17
@@ -191,7 +192,9 @@ class _SocketTransport(TcpTransport):
     async def wait_closed(self) -> None:
         # All waiters share one future, so cancelling any waiter would cancel the others. nats-py's `close` cancels its
         # reconnect task, which may be waiting here, and then calls this method too.
-        await asyncio.shield(super().wait_closed())  # type: ignore[no-untyped-call]  # untyped in nats-py
+        closing = asyncio.create_task(super().wait_closed())  # type: ignore[no-untyped-call]  # untyped in nats-py
+        closing.add_done_callback(retrieve_exception)  # nobody asks for it after a cancellation
+        await wait_shielded(closing)
 
     def abort(self) -> None:
         if self._io_writer is not None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from unibus._util.tasks import retrieve_exception
+from unibus._util.tasks import retrieve_exception, wait_shielded
 
 BATCH_BYTES = 2**21
 FLUSH_DELAY = 1.0
@@ -62,7 +62,7 @@ class DoubleBuffer:
 
     async def _wait_batch(self) -> None:
         if self._task is not None:
-            await asyncio.shield(self._task)
+            await wait_shielded(self._task)
             self._task = None
 
     async def __aenter__(self) -> "DoubleBuffer":

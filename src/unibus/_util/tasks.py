@@ -120,6 +120,16 @@ async def wait_first(*awaitables: Awaitable[object]) -> None:
         await cancel_tasks(*tasks)
 
 
+async def wait_shielded(future: "asyncio.Future[T]") -> T:
+    """Await a future without passing a cancellation on to it.
+
+    From Python 3.14 on, `asyncio.shield` logs the error of a future whose waiter was cancelled, even if it is handled.
+    """
+    if not future.done():
+        await asyncio.wait([future])
+    return future.result()
+
+
 def resolve_future(future: "asyncio.Future[T]", outcome: T | Exception) -> None:
     """Set a future's result or exception, unless it is already done."""
     if future.done():

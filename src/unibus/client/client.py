@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from unibus._errors import WrongBusError
 from unibus._util.iterators import fail_after_cancel
+from unibus._util.tasks import wait_shielded
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, check_no_secrets, note_options, resolve_profile
 from unibus.client._context import ClientContext
@@ -336,7 +337,7 @@ async def connect(
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:
-                await asyncio.shield(close_task)
+                await wait_shielded(close_task)
             finally:
                 await close_task  # finish even if the caller is cancelled
 

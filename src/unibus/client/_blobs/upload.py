@@ -12,7 +12,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import ProxyTimeoutError, RequestTimeoutError, UnreachableError, UploadConflictError
-from unibus._util.tasks import backoff_delays, cancel_tasks, resolve_future
+from unibus._util.tasks import backoff_delays, cancel_tasks, resolve_future, wait_shielded
 from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
 from unibus.client._http.api import ControlApi
@@ -134,7 +134,7 @@ class BlobUploader:
         next_part = self._build_part(offset, buffers)
         in_flight = deque[asyncio.Task[int]]()
         try:
-            while (part := await asyncio.shield(next_part)) is not None:  # its thread cannot be cancelled
+            while (part := await wait_shielded(next_part)) is not None:  # its thread cannot be cancelled
                 body_sent = asyncio.get_running_loop().create_future()
                 in_flight.append(asyncio.create_task(self._send_part(part, offset, body_sent), name="upload blob part"))
                 offset += len(part.ciphertext)

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from datetime import UTC, datetime, timedelta
 
-from unibus._util.tasks import cancel_tasks, wait_first
+from unibus._util.tasks import cancel_tasks, wait_first, wait_shielded
 from unibus.client._queues.events import RequestClaim
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.worker import new_worker_id
@@ -28,7 +28,7 @@ async def claim_requests(queue: QueueLog, requests: AsyncGenerator[Request, None
                 key = request_key(request)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(CLAIM_TIMEOUT):
-                        await wait_first(claims.claim(key), asyncio.shield(follower))
+                        await wait_first(claims.claim(key), wait_shielded(follower))
                 if key not in claims.winners:
                     log.warning("dropped a request from %s: its claim was not stored in time", request.handle)
                 elif claims.winners[key] == claims.worker:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from unibus._errors import BrokerUnavailableError
-from unibus._util.tasks import resolve_future, wait_first
+from unibus._util.tasks import resolve_future, wait_first, wait_shielded
 from unibus.client._deletion import count_remaining
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._queues.events import QueueEvent, Snapshot, Update
@@ -93,7 +93,7 @@ class ResultReader:
                 if job.id in self._state.active:  # a repeated job, which may already have its reply
                     replies, _ = await self._read_history(job)
                     waiter.replies = replies | waiter.replies
-                error = None if self._is_deleted(job.id) else await asyncio.shield(waiter.error)
+                error = None if self._is_deleted(job.id) else await wait_shielded(waiter.error)
         except TimeoutError:
             if strangers := self._describe_strangers():
                 raise ReplyTimeoutError(f"job {job} has no result after {timeout:g} s{strangers}") from None

@@ -279,7 +279,7 @@ class Worker:
                 if (reply := await self._steps.run(message)) is not None:
                     self._replying.add(job.id)
                     await self._steps.reply(message, reply)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the handler's failure becomes the job's
             if isinstance(outage := find_outage(error), RollbackError):
                 raise outage from None
             if outage is not None:

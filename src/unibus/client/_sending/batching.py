@@ -13,7 +13,7 @@ from collections.abc import Callable, Generator, Sequence
 from math import inf
 from typing import Any
 
-from unibus._util.tasks import resolve_future, retrieve_exception
+from unibus._util.tasks import resolve_future, retrieve_exception, wait_shielded
 from unibus.client.messages import Receipt
 from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD, MessageWithHeaders
 from unibus.errors import InvalidInputError, TooLargeError, UnibusError
@@ -134,7 +134,7 @@ class PublishFuture:
             self._waiters += 1
             try:
                 # The future is shared, so one cancelled waiter must not cancel it.
-                yield from asyncio.shield(group.future).__await__()
+                yield from wait_shielded(group.future).__await__()
             except asyncio.CancelledError:
                 group.unawaited += index not in group.withdrawn
                 raise

@@ -19,7 +19,7 @@ from filelock import FileLock, Timeout
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
-from unibus._util.tasks import retrieve_exception
+from unibus._util.tasks import retrieve_exception, wait_shielded
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.client.messages import encode_message
 from unibus.errors import InvalidInputError, SpoolError, TooLargeError, UpgradeRequiredError
@@ -291,7 +291,7 @@ class FileThread:
         async with self._lock:
             call = asyncio.get_running_loop().run_in_executor(None, partial(method, self._file, *args, **kwargs))
             try:
-                return await asyncio.shield(call)
+                return await wait_shielded(call)
             finally:
                 while not call.done():
                     with suppress(asyncio.CancelledError):  # the first cancellation is still being raised

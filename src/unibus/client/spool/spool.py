@@ -13,7 +13,7 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from unibus._util.tasks import cancel_tasks, check_loop, wait_first
+from unibus._util.tasks import cancel_tasks, check_loop, wait_first, wait_shielded
 from unibus.client._config.profiles import Profile, note_options
 from unibus.client._http.api import DEFAULT_TIMEOUT
 from unibus.client._http.nodes import NodePool, parse_urls
@@ -125,7 +125,7 @@ class Spool:
         self._is_open = False
         if not self._sending.done():
             self._sender.end_input(await self._file.run(SpoolFile.last_id))
-        await asyncio.shield(self._sending)
+        await wait_shielded(self._sending)
         if count := self._sender.dropped_count:
             raise SpoolError(f"damaged messages were dropped from the spool {self._file.path}: {count}; check its disk")
 
@@ -298,4 +298,4 @@ async def pipe_to_spool(opened: Spool, batches: AsyncIterator[list[bytes]]) -> N
         async for batch in batches:
             await opened._save(batch, None, is_pipe=True)
 
-    await wait_first(save(), asyncio.shield(opened._sending))
+    await wait_first(save(), wait_shielded(opened._sending))

@@ -130,7 +130,7 @@ def _iterate(thread: LoopThread, items: AsyncGenerator[T, None], timeout: float 
             thread.run(close())
 
 
-def _values(value: "unibus.Message | unibus.Request | queues.Job") -> list[Any]:
+def _values(value: "unibus.Message | unibus.Request") -> list[Any]:
     return [getattr(value, item.name) for item in fields(value)]
 
 
@@ -176,9 +176,10 @@ class Request(unibus.Request):
 
 @dataclass(frozen=True, slots=True)
 class Job(queues.Job):
-    """A `unibus.queues.Job` whose `message` is a message of the blocking API. Provisional."""
+    """A `unibus.queues.Job` whose `message` and `reply` are messages of the blocking API. Provisional."""
 
     message: Message
+    reply: Message | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,12 +228,19 @@ class WorkOptions(TypedDict, total=False):
     on_ready: Callable[[], object]
 
 
+def _job(source: _Wrapper[Any], job: queues.Job) -> Job:
+    reply = None if job.reply is None else _message(source, job.reply)
+    return Job(_message(source, job.message), job.state, job.attempts, job.worker, job.error, reply)
+
+
 class Queue(_Wrapper[queues.Queue]):
     """A `unibus.queues.Queue` whose methods block. Provisional."""
 
     name: str = _attribute()
 
     submit = _converted(queues.Queue.submit, lambda queue, reply: None if reply is None else _message(queue, reply))
+    enqueue = _blocking(queues.Queue.enqueue)
+    job = _converted(queues.Queue.job, _job)
     cancel = _blocking(queues.Queue.cancel)
     purge = _blocking(queues.Queue.purge)
 
@@ -284,7 +292,7 @@ class Queue(_Wrapper[queues.Queue]):
     def jobs(self, *, timeout: float | None = None) -> Generator[Job, None, None]:
         """List the jobs that are not done, in the room's order."""
         for job in _iterate(self._thread, self._aio.jobs(), timeout):
-            yield Job(_message(self, job.message), *_values(job)[1:])
+            yield _job(self, job)
 
     def retry(self, *jobs: Job) -> list[Job]:
         """Give failed jobs a new set of attempts, and return those that were retried."""

@@ -665,8 +665,8 @@ class Room:
         """Open a queue group, whose workers share this room's messages.
 
         Args:
-            name: The queue's name. A job from `Queue.submit` runs only in its own queue, while a message from `send`
-                is a job for every queue of the room.
+            name: The queue's name. A job from `Queue.submit` or `Queue.enqueue` runs only in its own queue, while a
+                message from `send` is a job for every queue of the room.
             workers: The handles of all users who run the queue's workers, by default only this user. Other users'
                 claims on jobs are ignored.
 

@@ -32,6 +32,7 @@ STATES = ("waiting", "running", "failed")
 MAX_SHOWN = 20  # per state
 FAILED_STATUS = 3
 TIMEOUT_STATUS = 124  # as in timeout(1)
+_COLUMNS = ("POSITION", "STATE", "ATTEMPTS", "FROM", "MESSAGE", "DETAIL")
 _TEXT_WIDTH = 30
 F = TypeVar("F", bound=Callable[..., None])
 
@@ -59,6 +60,7 @@ def command() -> None:
     epilog=examples(
         "unibus queue submit jobs --queue upper hello",
         "unibus queue submit photos --queue sizes --file cat.jpg --timeout 60",
+        "unibus queue submit jobs --queue upper --no-wait hello",
     ),
 )
 @click.argument("room")
@@ -66,6 +68,7 @@ def command() -> None:
 @queue_options
 @click.option("--file", type=Path, metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
 @click.option("--timeout", type=click.FloatRange(min=0), help="Seconds to wait. By default there is no limit.")
+@click.option("--no-wait", is_flag=True, help="Do not wait. Print the job's id, which `unibus queue show` takes.")
 @pass_cli
 def submit(
     cli: CliContext,
@@ -76,6 +79,7 @@ def submit(
     workers: tuple[str, ...],
     file: Path | None,
     timeout: float | None,
+    no_wait: bool,
 ) -> None:
     """Send TEXT, or else all of standard input, as a job. Wait until the job ends, and print the worker's reply.
 
@@ -86,22 +90,34 @@ def submit(
     """
     from unibus.cli.rooms.send import read_whole, upload_file
 
-    async def submit_job(target: "Room") -> "Message | None":
+    if no_wait and timeout is not None:
+        raise click.UsageError("pass either --no-wait or --timeout")
+
+    async def submit_job(target: "Room") -> "Message | str | None":
         group = target.queue(queue, workers=workers)
         data = encode_arguments(text) if text or file else await read_whole(sys.stdin.fileno())
         attachment = await upload_file(cli, target, file) if file else None
+        if no_wait:
+            return await group.enqueue(data, attachment=attachment)
         return await group.submit(data, timeout=timeout, attachment=attachment)
 
     try:
-        reply = cli.run_in_room(room, submit_job)
+        result = cli.run_in_room(room, submit_job)
     except (JobError, ReplyTimeoutError) as error:
         print_error(error.code, error.message)
         raise click.exceptions.Exit(FAILED_STATUS if isinstance(error, JobError) else TIMEOUT_STATUS) from error
-    if cli.json:
-        print_json({"reply": reply and {"id": reply.id, "handle": reply.handle, **text_or_base64(reply.data)}})
-    elif reply is not None and sys.stdout.isatty():
+    if isinstance(result, str):
+        cli.print_result({"job_id": result}, result)
+    elif cli.json:
+        print_json({"reply": _describe_reply(result)})
+    elif result is not None:
+        _print_reply(result)
+
+
+def _print_reply(reply: "Message") -> None:
+    if sys.stdout.isatty():
         print_line("\n".join(map(sanitize, reply.text.expandtabs().split("\n"))))
-    elif reply is not None:
+    else:
         # Restore the newline that `unibus work` removed.
         click.echo(reply.data, nl="text" in text_or_base64(reply.data))
 
@@ -142,13 +158,19 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     )
 )
 @click.argument("room")
+@click.argument("job_id", required=False, metavar="[ID]")
 @queue_options
 @pass_cli
-def show(cli: CliContext, room: str, queue: str, workers: tuple[str, ...]) -> None:
-    """List the waiting, running and failed jobs in ROOM.
+def show(cli: CliContext, room: str, job_id: str | None, queue: str, workers: tuple[str, ...]) -> None:
+    """List the waiting, running and failed jobs in ROOM, or show one job.
 
     Shows the first 20 jobs of each kind, or all jobs with --json.
+
+    With an ID from `unibus queue submit --no-wait`, shows that job even if it is done, and then its reply.
     """
+    if job_id is not None:
+        _print_job(cli, cli.run_in_room(room, lambda target: target.queue(queue, workers=workers).job(job_id)))
+        return
     counts = Counter[str]()
     rows = []
 
@@ -162,9 +184,15 @@ def show(cli: CliContext, room: str, queue: str, workers: tuple[str, ...]) -> No
 
     cli.run_in_room(room, list_jobs)
     if not cli.json:
-        for line in format_table(("POSITION", "STATE", "ATTEMPTS", "FROM", "MESSAGE", "DETAIL"), rows) if rows else ():
+        for line in format_table(_COLUMNS, rows) if rows else ():
             print_line(line)
         print_line(", ".join(f"{counts[state]:,} {state}" for state in STATES))
+
+
+def _print_job(cli: CliContext, job: "Job") -> None:
+    cli.print_table([_describe(job) | {"reply": _describe_reply(job.reply)}], _COLUMNS, [_format_row(job)])
+    if job.reply is not None and not cli.json:
+        _print_reply(job.reply)
 
 
 @command.command(
@@ -259,6 +287,7 @@ def _describe(job: "Job") -> dict[str, object]:
     message = job.message
     return {
         "id": message.id,
+        "job_id": job.id,
         "position": str(message.position),
         "state": job.state,
         "attempts": job.attempts,
@@ -269,9 +298,14 @@ def _describe(job: "Job") -> dict[str, object]:
     }
 
 
+def _describe_reply(reply: "Message | None") -> dict[str, object] | None:
+    return None if reply is None else {"id": reply.id, "handle": reply.handle, **text_or_base64(reply.data)}
+
+
 def _format_row(job: "Job") -> tuple[str, ...]:
     message = job.message
     text = job.message.text
     text = text if len(text) <= _TEXT_WIDTH else f"{text[: _TEXT_WIDTH - 3]}..."
+    attempts = "-" if job.state == "done" else str(job.attempts)
     detail = f"on {job.worker}" if job.worker else job.error or ""
-    return str(message.position), job.state, str(job.attempts), message.handle, text, detail
+    return str(message.position), job.state, attempts, message.handle, text, detail

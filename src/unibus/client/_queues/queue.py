@@ -5,16 +5,16 @@ import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from copy import deepcopy
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import Literal, Protocol, Unpack
+from typing import Protocol, Unpack
 
 from unibus._util.iterators import fail_after_cancel
 from unibus.client._bots.handlers import call_handler
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry
+from unibus.client._queues.job import Job, describe_claimed, format_job_id, parse_job_id
 from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
 from unibus.client._queues.results import QUEUE_HEADER, ResultReader
@@ -34,25 +34,6 @@ _Handler = Callable[[Message], Awaitable[Payload | None]]
 
 class _Room(MessageRoom, Protocol):
     def requests(self) -> AsyncGenerator[Request, None]: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Job:
-    """A message that a queue has not finished, as yielded by `Queue.jobs`.
-
-    Attributes:
-        message: The message.
-        state: "waiting" for its first or next attempt, "running", or "failed" with no attempt left.
-        attempts: How many attempts have begun.
-        worker: The host name, process id and random suffix of the worker that holds its lease, if it is running.
-        error: Why the job's last attempt failed, if an attempt has failed.
-    """
-
-    message: Message
-    state: Literal["waiting", "running", "failed"]
-    attempts: int = 0
-    worker: str | None = None
-    error: str | None = None
 
 
 class Queue:
@@ -191,7 +172,7 @@ class Queue:
     ) -> Message | None:
         """Send a job to this queue only, and wait until it is done or has no attempt left.
 
-        `Room.send` does not wait, but its message is a job for every queue of the room.
+        `enqueue` does not wait. Neither does `Room.send`, but its message is a job for every queue of the room.
 
         Args:
             data: The payload, as for `Room.send`.
@@ -213,14 +194,61 @@ class Queue:
             BusRestoredError: The bus lost messages meanwhile, so the job may be gone.
             InvalidInputError: A user who runs the queue's workers passed `reply_to`.
         """
+        self._check_job_options(options)
+        send = partial(self._sender.send, data, idempotency_key=idempotency_key, **options)
+        return await self._share_reader().submit(send, timeout, has_key=idempotency_key is not None)
+
+    async def enqueue(
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
+    ) -> str:
+        """Send a job to this queue only, and return its id once the job is stored. No worker needs to exist yet.
+
+            job_id = await queue.enqueue({"item": "tea"})
+
+        Args:
+            data: The payload, as for `Room.send`.
+            idempotency_key: Stores the job only once, as for `submit`. A repeated call returns the first job's id.
+            **options: Headers, as for `Room.send`.
+
+        Returns:
+            The id for `job`: an opaque string that needs no escaping in a URL.
+
+        Raises:
+            InvalidInputError: A user who runs the queue's workers passed `reply_to`.
+        """
+        self._check_job_options(options)
+        receipt = await self._sender.send(data, idempotency_key=idempotency_key, **options)
+        return format_job_id(receipt.sequence, receipt.id)
+
+    async def job(self, job_id: str) -> Job:
+        """Look up a job's state and reply, without waiting for the job. Any member of the room can do this.
+
+            job = await queue.job(job_id)
+            if job.state == "done" and job.reply:
+                print(job.reply.text)
+
+        Looking up a job that is done reads every message between the job and its result.
+
+        Args:
+            job_id: The result of `enqueue`, or a `Job.id`.
+
+        Returns:
+            The job. Only the `workers` given to `Room.queue` can make it done or failed.
+
+        Raises:
+            NotFoundError: The id is malformed, unknown or another queue's, or the job was cancelled, purged or removed
+                by retention. Or the queue has had workers, but none of them is in `workers`.
+        """
+        receipt = parse_job_id(job_id)
+        return await self._share_reader().look_up(receipt)
+
+    def _share_reader(self) -> ResultReader:
+        readers = self._log.session.result_readers.values()
+        return next((reader for reader in readers if reader.serves(self._log)), None) or ResultReader(self._log)
+
+    def _check_job_options(self, options: SendOptions) -> None:
         if options.get("reply_to") is not None and self._handle in self._log.workers:
             raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
-        readers = self._log.session.result_readers.values()
-        reader = next((reader for reader in readers if reader.serves(self._log)), None)
-        if reader is None:
-            reader = ResultReader(self._log)
-        send = partial(self._sender.send, data, idempotency_key=idempotency_key, **options)
-        return await reader.submit(send, timeout, has_key=idempotency_key is not None)
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
@@ -257,14 +285,7 @@ class Queue:
         async with aclosing(self._log.read_frames(job.place[0] for job in claimed.values())) as messages:
             async for message in messages:
                 if (job := claimed.get(message.id)) is not None:
-                    worker = job.worker if job.wait else ""  # a revoked device's lease has no length
-                    yield Job(
-                        message,
-                        "failed" if job.id in failed else "running" if worker else "waiting",
-                        job.attempts,
-                        worker or None,
-                        job.error or None,
-                    )
+                    yield describe_claimed(message, job, has_failed=job.id in failed)
         if state.waiting_after < state.last_job:
             await self._log.report_expired(state, state.waiting_after)
             async with aclosing(self._log.read_jobs(state.waiting_after)) as waiting:
@@ -276,7 +297,7 @@ class Queue:
         """Give failed jobs a new set of attempts.
 
         Args:
-            *jobs: Failed jobs, from `jobs`.
+            *jobs: Failed jobs, from `job` or `jobs`.
 
         Returns:
             The jobs that were retried. Jobs older than the latest 1,000 failed jobs can be retried only by a user who
@@ -315,7 +336,7 @@ class Queue:
         """Delete jobs, like `Message.delete`, and interrupt those that are running.
 
         Args:
-            *jobs: Jobs in any state, from `jobs`.
+            *jobs: Jobs in any state, from `job` or `jobs`.
 
         Raises:
             ForbiddenError: This identity is neither a job's sender nor an owner of the room. Nothing is cancelled then.

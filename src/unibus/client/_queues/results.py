@@ -1,10 +1,10 @@
-"""Waits for the results of submitted jobs. All of a client's calls for one queue share one reader."""
+"""Waits for the results of submitted jobs, and looks jobs up. All of a client's calls for one queue share one reader."""
 
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager
 from copy import copy
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -13,11 +13,12 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import resolve_future, wait_first, wait_shielded
 from unibus.client._deletion import count_remaining
 from unibus.client._http.session import CLOSED_MESSAGE
-from unibus.client._queues.events import QueueEvent, Snapshot, Update
+from unibus.client._queues.events import ClaimedJob, QueueEvent, Snapshot, Update
+from unibus.client._queues.job import Job, describe_claimed
 from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.state import QueueState
-from unibus.client.messages import Message, Receipt, frame_of
-from unibus.errors import JobError, ReplyTimeoutError
+from unibus.client.messages import START, Message, Receipt, frame_of, is_for_queue
+from unibus.errors import JobError, NotFoundError, ReplyTimeoutError
 
 IDLE_TIMEOUT = 5.0  # seconds for which an unused reader waits for the next job
 QUEUE_HEADER = "queue"
@@ -35,7 +36,7 @@ class _Waiter:
 
 
 class ResultReader:
-    """Follows a queue for as long as anyone waits for a job."""
+    """Follows a queue for as long as anyone waits for a job or looks one up."""
 
     def __init__(self, queue: QueueLog) -> None:
         self._queue = queue
@@ -65,8 +66,7 @@ class ResultReader:
         self, send: Callable[[], Awaitable[Receipt]], timeout: float | None, *, has_key: bool
     ) -> Message | None:
         """Send a job and wait for its result. With an idempotency key (`has_key`), `send` may return an earlier job."""
-        self._calls += 1
-        try:
+        with self._in_use():
             await self._loaded.wait()  # load the state first, so that the reader sees every event about the job
             self._check_running()
             sent = asyncio.Event()
@@ -81,6 +81,37 @@ class ResultReader:
             if has_key and has_ended and not self._is_deleted(job.id):
                 return await self._read_result(job)
             return await self._wait(job, timeout)
+
+    async def look_up(self, job: Receipt) -> Job:
+        """Return a job as it is now, or raise `NotFoundError`."""
+        queue = self._queue
+        with self._in_use():
+            await self._loaded.wait()
+            self._check_running()
+            message = (await queue.fetch_frame(job.sequence)).get(job.id)
+            self._check_running()
+            if message is None or not (queue.is_job(message) and is_for_queue(message, queue.name)):
+                raise NotFoundError(
+                    f"queue {queue.name} has no job {job} with this id: check the id and the queue's name; "
+                    "the job may also have been cancelled, or removed by retention"
+                )
+            state = self._state
+            if claimed := state.active.get(job.id) or state.failed.get(job.id):
+                return describe_claimed(message, claimed, has_failed=job.id in state.failed)
+            if job > state.waiting_after:
+                return Job(message, "waiting")
+            replies, report = await self._read_history(job)
+            if report is not None:
+                return Job(message, "done", reply=self._choose_reply(replies))
+            if evicted := await self._find_evicted(job):
+                return describe_claimed(message, evicted, has_failed=True)
+            raise NotFoundError(f"job {job} was purged or skipped, or its result is gone{self._describe_strangers()}")
+
+    @contextmanager
+    def _in_use(self) -> Iterator[None]:
+        self._calls += 1
+        try:
+            yield
         finally:
             self._calls -= 1
             self._last_used = time.monotonic()
@@ -123,14 +154,18 @@ class ResultReader:
                 reply = self._choose_reply(replies)
                 if reply is not None or not await self._may_have_lost_reply(job, report):
                     return reply
-            elif self._state.has_evicted and (state := await self._queue.load()):
-                failed = state.evicted.get(job.id)
+            else:
+                failed = await self._find_evicted(job)
         if failed is not None:
             raise JobError(f"job {job} failed: {failed.error}", retry=False)
         raise JobError(
             f"job {job} has already ended, and its result is gone or it was purged{self._describe_strangers()}",
             retry=False,
         )
+
+    async def _find_evicted(self, job: Receipt) -> ClaimedJob | None:
+        state = await self._queue.load() if self._state.has_evicted else None
+        return None if state is None else state.evicted.get(job.id)
 
     async def _may_have_lost_reply(self, job: Receipt, report: Message) -> bool:
         """Return whether a reply from before `report` may be void, deleted or removed by retention."""
@@ -208,12 +243,15 @@ class ResultReader:
         queue = self._queue
         room = self._queue.session.log.name
         state = await queue.load(evicted=False)
+        now = START
+        if state is None and not queue.strangers:
+            now = await queue.locate(None)
+            state = await queue.load(evicted=False)  # the first worker may have started before `now`
         self._has_worker = state is not None
         if state is None:
             if queue.strangers:
                 raise queue.not_found()
             log.warning("no worker has worked on queue %s in %s yet: waiting for one", queue.name, room)
-            now = await queue.locate(None)
             state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
         self._state = state
         self._loaded.set()
@@ -242,6 +280,8 @@ class ResultReader:
             waiter.replies[message.headers.get(QUEUE_HEADER)] = message
         if event is None:
             return
+        if isinstance(event, Snapshot) and not self._has_worker:  # the first worker has chosen where the queue begins
+            state.start = event.start
         self._has_worker |= isinstance(event, Snapshot | Update)
         if isinstance(event, Update):
             for job_id, _ in event.done:

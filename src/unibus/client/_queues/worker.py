@@ -102,6 +102,7 @@ class Worker:
         self._renew_at = inf
         self._last_sent = START
         self._leaving = False
+        self._has_explained_retry_after = False
         self._saved_through = 0  # the last frame in this worker's last checkpoint
         self._retention_mark = queue.retention_mark
         self._is_lagging = False  # only in a room that has had a retention limit
@@ -292,6 +293,7 @@ class Worker:
                 return Failure(
                     id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait
                 )
+            self._explain_retry_after(error)
             final = isinstance(error, JobError) and not error.retry
             delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
             expected = isinstance(error, UnibusError)
@@ -300,6 +302,11 @@ class Worker:
             log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=not expected)
             return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)
         return None
+
+    def _explain_retry_after(self, error: Exception) -> None:
+        if isinstance(error, JobError) and "retry_after" in error.extra and not self._has_explained_retry_after:
+            self._has_explained_retry_after = True
+            log.warning("JobError's retry_after has no effect: to wait out a rate limit, sleep in the handler")
 
     @property
     def _renew_interval(self) -> float:

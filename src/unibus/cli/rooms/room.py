@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable, Coroutine
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -425,12 +426,14 @@ def rotate(cli: CliContext, room: str) -> None:
 @click.argument("room")
 @click.option("--age", metavar="DURATION", help="Delete messages and files older than this, such as 12h or 30d.")
 @click.option("--size", metavar="SIZE", help="Delete the oldest messages above this total, such as 500m or 2g.")
+@click.option("--yes", is_flag=True, help="Tighten a limit without asking.  [default: if there is no terminal]")
 @pass_cli
-def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> None:
+def retain(cli: CliContext, room: str, age: str | None, size: str | None, *, yes: bool) -> None:
     """Set how long a room keeps messages and files.
 
     Each call replaces both limits, so a limit that you omit is removed. Without options, everything is retained. Files
-    do not count towards --size.
+    do not count towards --size. In --age, m means minutes. On a terminal, the command asks before it tightens a limit
+    of a room that has messages or files.
 
     With an age limit, an honest node stops serving older messages and files within about a minute (ten minutes on a
     large bus), and leaves them out of later backups. Someone who steals a device later cannot fetch the expired
@@ -439,11 +442,37 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None) -> Non
     """
     seconds = None if age is None else parse_duration(age)
     max_bytes = None if size is None else parse_size(size)
+    if not yes and sys.stdin.isatty() and sys.stderr.isatty():
+        _confirm_retention(cli, room, seconds, max_bytes)
     text = f"{room} retains {describe_retention(seconds, max_bytes)}"
     retention = {"seconds": seconds, "bytes": max_bytes}
     _apply_change(
         cli, room, lambda target: target.set_retention(max_age=seconds, max_bytes=max_bytes), text, retention=retention
     )
+
+
+def _confirm_retention(cli: CliContext, room: str, seconds: int | None, size: int | None) -> None:
+    async def list_losses(target: "Room") -> list[str]:
+        current = target.retention
+        losses = []
+        if seconds and seconds < (current.max_age or inf):
+            losses.append(f"all messages and files that are older than {_spell_duration(seconds)}")
+        if size and size < (current.max_bytes or inf):
+            losses.append(f"the oldest messages above {format_size(size)}")
+        may_hide_history = target.history_policy == "since-join"
+        return losses if losses and (may_hide_history or await target.history(1) or await target.blobs()) else []
+
+    losses = cli.run_in_room(room, list_losses)
+    question = f"In {room}, permanently delete {' and '.join(losses)}, now and from now on?"
+    if losses and not click.confirm(sanitize(question), err=True):
+        raise InvalidInputError(f"the retention of {room} was not changed")
+
+
+def _spell_duration(seconds: int) -> str:
+    units = {"day": 86_400, "hour": 3_600, "minute": 60, "second": 1}
+    unit = next(unit for unit, length in units.items() if seconds % length == 0)
+    count = seconds // units[unit]
+    return f"{count} {unit}" if count == 1 else f"{count} {unit}s"
 
 
 def describe_retention(seconds: int | None, size: int | None) -> str:

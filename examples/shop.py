@@ -1,10 +1,12 @@
-"""A FastAPI application that stores orders in a room. Run it with `uvicorn shop:app --workers 2`.
+"""A FastAPI application that queues orders and reports their state, and the worker that packs them.
 
-It starts while the bus is down, answers 503 during an outage, and recovers by itself.
+Run the application with `uvicorn shop:app --workers 2`, and the worker with `python shop.py`. Both start while the bus
+is down, and recover by themselves. During an outage, the application answers 503.
 """
 
 import asyncio
 import logging
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from uuid import UUID
@@ -13,9 +15,10 @@ from fastapi import FastAPI, HTTPException, Request
 from pydantic import BaseModel
 
 import unibus
-from unibus.errors import UnavailableError
+from unibus.errors import NotFoundError, UnavailableError
+from unibus.queues import Queue
 
-SEND_TIMEOUT = 3.0  # seconds; without a limit, a send waits out an outage for a minute
+BUS_TIMEOUT = 3.0  # seconds; without a limit, a send waits out an outage for a minute
 
 log = logging.getLogger("shop")
 
@@ -27,10 +30,11 @@ class Order(BaseModel):
     item: str
 
 
-async def stay_connected(opened: asyncio.Future[unibus.Room]) -> None:
+async def stay_connected(opened: asyncio.Future[Queue]) -> None:
     async def connect() -> None:
         async with unibus.connect() as client:
-            opened.set_result(await client.room("ops"))
+            room = await client.room("ops")
+            opened.set_result(room.queue("orders"))
             await asyncio.Event().wait()  # from here on, the client reconnects by itself
 
     try:
@@ -42,8 +46,8 @@ async def stay_connected(opened: asyncio.Future[unibus.Room]) -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    app.state.room = asyncio.Future[unibus.Room]()
-    connection = asyncio.create_task(stay_connected(app.state.room))  # each worker process has its own client
+    app.state.queue = asyncio.Future[Queue]()
+    connection = asyncio.create_task(stay_connected(app.state.queue))  # each process has its own client
     yield
     connection.cancel()
     await asyncio.wait([connection])
@@ -52,13 +56,52 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 app = FastAPI(lifespan=lifespan)
 
 
+@asynccontextmanager
+async def use_queue(request: Request) -> AsyncIterator[Queue]:
+    try:
+        async with asyncio.timeout(BUS_TIMEOUT):
+            yield await asyncio.shield(request.app.state.queue)
+    except (TimeoutError, UnavailableError) as error:
+        raise HTTPException(503, "The bus is unavailable. Repeat the request.", {"Retry-After": "5"}) from error
+
+
 @app.post("/orders")
 async def place_order(order: Order, request: Request) -> dict[str, str]:
-    try:
-        async with asyncio.timeout(SEND_TIMEOUT):
-            room: unibus.Room = await asyncio.shield(request.app.state.room)
-            # Any worker recognizes a stored order. Two that get the same order at the same moment may both store it.
-            receipt = await room.send(order, idempotency_key=f"order-{order.id}")
-    except (TimeoutError, UnavailableError) as error:
-        raise HTTPException(503, "The bus is unavailable. Send the same order again.", {"Retry-After": "5"}) from error
-    return {"message_id": receipt.id}
+    async with use_queue(request) as queue:
+        # Any process recognizes a stored order. Two that get the same order at the same moment may both store it.
+        job_id = await queue.enqueue(order, idempotency_key=f"order-{order.id}")
+    return {"url": f"/orders/{job_id}"}
+
+
+@app.get("/orders/{job_id}")
+async def show_order(job_id: str, request: Request) -> dict[str, str | None]:
+    async with use_queue(request) as queue:
+        try:
+            job = await queue.job(job_id)
+        except NotFoundError as error:
+            raise HTTPException(404, "There is no such order.") from error
+    return {"state": job.state, "result": job.reply.text if job.reply else None}
+
+
+async def pack(job: unibus.Message) -> str:
+    order = Order.model_validate(job.json())
+    await asyncio.sleep(1)  # the real work goes here
+    return f"packed {order.item}"
+
+
+async def run_worker() -> None:
+    stop = asyncio.Event()
+
+    async def work() -> None:
+        async with unibus.connect() as client:
+            room = await client.room("ops")
+            await room.queue("orders").work(pack, concurrency=4, since="start", stop=stop, on_ready=finish_on_sigterm)
+
+    def finish_on_sigterm() -> None:  # until the worker is ready, SIGTERM ends the process at once
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+
+    await unibus.retry_outages(work)
+
+
+if __name__ == "__main__":
+    asyncio.run(run_worker())

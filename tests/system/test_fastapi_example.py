@@ -1,4 +1,4 @@
-"""Runs examples/shop.py under `uvicorn --workers 2`."""
+"""Runs examples/shop.py under `uvicorn --workers 2`, and as a worker."""
 
 import json
 import subprocess
@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 from uuid import UUID
 
 import pytest
@@ -56,13 +57,21 @@ def run_shop(bus: TemporaryBus, home: Path) -> Iterator[list[HTTPConnection]]:
         yield list(workers.values())
 
 
-def post_order(worker: HTTPConnection, number: int) -> int:
-    order = {"id": str(UUID(int=number)), "item": f"item {number}"}
-    worker.request("POST", "/orders", json.dumps(order), {"Content-Type": "application/json"})
+def call(worker: HTTPConnection, path: str, number: int | None = None) -> tuple[int, Any]:
+    """Get a page, or post the order with this number. Return the status and the body."""
+    if number is None:
+        worker.request("GET", path)
+    else:
+        order = {"id": str(UUID(int=number)), "item": f"item {number}"}
+        worker.request("POST", path, json.dumps(order), {"Content-Type": "application/json"})
     response = worker.getresponse()
-    body = response.read()
-    assert response.status in {200, 503}, body
-    return response.status
+    return response.status, json.load(response)
+
+
+def post_order(worker: HTTPConnection, number: int) -> int:
+    status, body = call(worker, "/orders", number)
+    assert status in {200, 503}, body
+    return status
 
 
 def store_order(worker: HTTPConnection, number: int) -> None:
@@ -88,3 +97,20 @@ def test_orders_are_stored_once_across_workers_and_outages(tmp_path: Path, capfd
         items = [message.json()["item"] for message in bus.room.history()]
     assert items == [f"item {number}" for number in range(21)]
     assert "Traceback" not in capfd.readouterr().err
+
+
+def test_order_is_followed_until_a_stopping_worker_has_packed_it(tmp_path: Path) -> None:
+    with TemporaryBus(tmp_path) as bus, run_shop(bus, tmp_path / "shop") as (first, second):
+        store_order(first, 1)
+        url = call(first, "/orders", 1)[1]["url"]
+        wait_until(lambda: call(second, url)[1] == {"state": "waiting", "result": None}, "the order", TIMEOUT)
+        assert call(second, "/orders/unknown")[0] == 404
+
+        user = CliUser(tmp_path / "packer", bus.url, program=Path(sys.executable))
+        user.environment["UNIBUS_IDENTITY"] = str(bus.profile("bob").identity)
+        packer = user.start(str(ROOT / "examples" / "shop.py"))
+        wait_until(lambda: call(second, url)[1].get("state") in {"running", "done"}, "the worker", TIMEOUT)
+        packer.terminate()
+        result = user.finish(packer)
+        assert (result.status, result.err) == (0, "")
+        assert call(first, url) == (200, {"state": "done", "result": "packed item 1"})

@@ -11,9 +11,11 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
+from urllib.parse import quote
 
 import pytest
 
+from tests.support.clocks import SteppedClock
 from tests.support.polling import eventually
 from unibus import Bot, Message, Request, Room, connect, sync
 from unibus._errors import BrokerUnavailableError
@@ -88,6 +90,14 @@ async def wait_for_jobs(queue: Queue, states: Sequence[str] = ()) -> list[Job]:
             if [job.state for job in jobs] == list(states):
                 return jobs
             await asyncio.sleep(0.02)
+
+
+async def wait_for_state(queue: Queue, job_id: str, state: str) -> Job:
+    async def look_up() -> Job | None:
+        job = await queue.job(job_id)
+        return job if job.state == state else None
+
+    return await eventually(look_up)
 
 
 async def send_all(room: Room, texts: Sequence[str]) -> None:
@@ -170,6 +180,7 @@ async def test_failed_jobs_beyond_a_checkpoints_limit_are_listed_and_retried(
         await send_all(room, texts)
         jobs = await wait_for_jobs(queue, ["failed"] * 5)
     assert {job.error for job in jobs} == {"ValueError: no luck"}
+    assert await queue.job(jobs[0].id) == jobs[0]
     await forge(alice, Retry(evicted=((done.id, (done.sequence, done.offset)),)))
     assert await alice.queue("q", workers=[handle]).retry(jobs[0]) == []
 
@@ -225,6 +236,54 @@ async def test_cancelled_worker_gives_its_job_back_without_using_an_attempt(open
     for count in (1, 2):
         async with working(room.queue("q"), handler, attempts=1, lease=3600):
             await handler.wait_for("block", count)
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+async def test_starting_worker_continues_retry_delays_but_not_leases(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, *, has_checkpoint: bool
+) -> None:
+    clock = SteppedClock(monkeypatch)
+    room, handler = await open_as(handle), Recorder()
+    sent = [await room.send(text) for text in ("leased", "not due", "due")]
+    refs = tuple((receipt.id, (receipt.sequence, receipt.offset)) for receipt in sent)
+    delays = {sent[1].id: 3600, sent[2].id: 40}
+    failures = tuple(Failure(id=key, sender="", attempts=1, error="no", delay=delay) for key, delay in delays.items())
+    clock.offset = -45
+    await forge(room, Update(worker="gone", lease=40, count=3, claim=refs))
+    await forge(room, Update(worker="gone", lease=40, failed=failures))
+    if has_checkpoint:
+        await forge(room, (await room.queue("q")._load()).snapshot())  # noqa: SLF001 - as a worker would
+    clock.offset = 0
+    async with working(room.queue("q"), handler):
+        await handler.wait_for("due")
+        await room.queue("q").submit("next")
+    assert handler.texts == ["due", "next"]
+
+
+async def test_failure_that_is_read_live_keeps_its_whole_delay(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    room, handler = await open_as(handle), Recorder()
+    sent = await room.send("delayed")
+    await forge(room, Update(worker="slow", lease=3600, count=1, claim=((sent.id, (sent.sequence, sent.offset)),)))
+    async with working((await open_as(handle)).queue("q"), handler):
+        SteppedClock(monkeypatch).offset = -45
+        failure = Failure(id=sent.id, sender="", attempts=1, error="no", delay=40)
+        await forge(room, Update(worker="slow", lease=3600, failed=(failure,)))
+        monkeypatch.undo()
+        await room.queue("q").submit("next")
+    assert handler.texts == ["next"]
+
+
+async def test_retry_after_is_explained_once(open_as: Open, handle: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def handler(_message: Message) -> None:
+        raise JobError("rate limited", retry_after=3600)
+
+    queue = (await open_as(handle)).queue("q")
+    async with working(queue, handler, attempts=3, backoff=0):
+        with pytest.raises(JobError, match="rate limited"):
+            await queue.submit("job", timeout=TIMEOUT)
+    assert caplog.text.count("retry_after has no effect") == 1
 
 
 async def test_job_of_a_dead_worker_is_taken_over_until_its_attempts_end(open_as: Open, handle: str) -> None:
@@ -573,6 +632,74 @@ async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handl
     assert await alice.queues() == {"q": sorted([handle, "bob"]), "r": [handle]}
     with pytest.raises(NotFoundError, match=f"name {handle} as a worker"):
         await alice.queue("r").submit("to nobody")
+
+
+async def test_any_member_follows_a_job_by_its_id(open_as: Open, handle: str) -> None:
+    recorder = Recorder()
+
+    async def handler(message: Message) -> str | None:
+        await recorder(message)
+        return None if message.text == "quiet" else "real"
+
+    alice, bob = await open_as("alice"), await open_as("bob")
+    sender, viewer = alice.queue("q", workers=[handle]), bob.queue("q", workers=[handle])
+    blocked = await sender.enqueue("block", idempotency_key="key", headers={"a": "b"})
+    assert blocked == quote(blocked, safe="") == await sender.enqueue("again", idempotency_key="key")
+    failing, quiet = await asyncio.gather(sender.enqueue("fail"), sender.enqueue("quiet"))
+    job = await viewer.job(blocked)
+    assert (job.id, job.state, job.message.headers, job.reply) == (blocked, "waiting", {"a": "b"}, None)
+
+    async with working((await open_as(handle)).queue("q"), handler, attempts=1):
+        assert (await wait_for_state(viewer, blocked, "running")).worker
+        await bob.send("forged", reply_to=job.message, headers={"queue": "q"})
+        await forge(bob, Update(worker="forger", lease=1, done=((job.message.id, job.message.position),)))
+        assert (await viewer.job(blocked)).state == "running"
+        recorder.unblock.set()
+        await wait_for_state(viewer, quiet, "done")
+    for queue in (viewer, sender):  # a reader that saw it happen, and a new one
+        jobs = [await queue.job(job_id) for job_id in (blocked, failing, quiet)]
+        assert [(job.state, job.reply and job.reply.text, job.error) for job in jobs] == [
+            ("done", "real", None),
+            ("failed", None, "ValueError: no luck"),
+            ("done", None, None),
+        ]
+    await sender.retry(jobs[1])
+    await wait_for_state(viewer, failing, "waiting")
+    with pytest.raises(NotFoundError, match=f"name .*{handle}.* as a worker"):
+        await alice.queue("q").job(blocked)
+
+
+async def test_ids_that_name_no_job(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    room = await open_as("alice")
+    queue = room.queue("q")
+    skipped = await queue.enqueue("before the queue's start")
+    assert (await queue.job(skipped)).state == "waiting"
+    async with working(queue, Recorder(), since="now"):
+        pass
+    with pytest.raises(NotFoundError, match="skipped"):
+        await wait_for_state(queue, skipped, "done")
+    purged = await queue.enqueue("purged")
+    await queue.purge()
+    with pytest.raises(NotFoundError, match="purged"):
+        await wait_for_state(queue, purged, "done")
+
+    cancelled, kept = await asyncio.gather(queue.enqueue("cancelled"), queue.enqueue("kept"))
+    await queue.cancel(await queue.job(cancelled))
+    sequence, frame, offset = kept.split("-")
+    malformed = ["", "17.0", f"{frame}-{offset}", f"0-{frame}-0", f"{'9' * 16}-{frame}-0", f"{kept}\n", f"{kept}-0"]
+    unknown = [f"{sequence}-{'0' * 40}-{offset}", f"{sequence}-{frame}-99", f"{2**53 - 1}-{frame}-{offset}"]
+    for job_id in [*malformed, *unknown, cancelled, await room.queue("other").enqueue("job")]:
+        with pytest.raises(NotFoundError):
+            await queue.job(job_id)
+    assert (await queue.job(kept)).state == "waiting"
+
+    await room.set_retention(max_age=60, max_bytes=None)
+    clock = SteppedClock(monkeypatch)
+    clock.offset = -3600  # only for frames, because the client signs requests with the clock that it already has
+    expiring = await queue.enqueue("expiring")
+    clock.offset = 0
+    with pytest.raises(NotFoundError, match="retention"):
+        await wait_for_state(queue, expiring, "done")
 
 
 @pytest.mark.parametrize("count", [400, pytest.param(10_000, marks=[pytest.mark.slow, pytest.mark.timeout(600)])])
@@ -1294,6 +1421,20 @@ def test_replica_rejects_commands_in_batches(bus: TemporaryBus, room: sync.Room,
         room.queue("deploys", workers=[handle]).submit("/deploy mine")
     jobs = room.queue("deploys", workers=[handle]).jobs()
     assert (calls, [(job.state, job.attempts) for job in jobs]) == (["mine"], [("failed", 0)] * 101)
+
+
+def test_blocking_job_lookup(room: sync.Room) -> None:
+    queue, stop = room.queue("q"), threading.Event()
+
+    def handler(message: Message) -> str:
+        stop.set()
+        return message.text.upper()
+
+    job_id = queue.enqueue("hello")
+    queue.work(handler, stop=stop)
+    job = queue.job(job_id)
+    assert isinstance(job.reply, sync.Message)
+    assert (job.id, job.state, job.reply.text) == (job_id, "done", "HELLO")
 
 
 def test_blocking_worker(room: sync.Room) -> None:

@@ -4,12 +4,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.frozen.scenario import Home, run_node
 from tests.support.polling import wait_until
-from tests.system.compat.releases import OLDEST, against, version_of
+from tests.system.compat.releases import OLDEST, PREVIOUS, against, version_of
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -63,6 +64,28 @@ def test_mixed_workers_run_each_of_their_jobs_once(old: Path, home: Home) -> Non
         expected_refunds.append("from-old-client")
     assert sorted(ran_in_charge) == sorted([*charges, "plain", "from-old-client"])
     assert sorted(jobs_of(home, "refunded")) == sorted(expected_refunds)
+
+
+@against(PREVIOUS)
+def test_job_is_followed_by_its_id_while_both_releases_try_it(old: Path, home: Home) -> None:
+    old_home = Home(home.path, home.url, [old])
+
+    def attempting(home: Home, name: str, then: str) -> AbstractContextManager[object]:
+        (home.path / name).touch()
+        script = f'echo "$(cat)" >> {name}; {then}'
+        return home.running("ada", "work", "jobs", "--queue=q", "--backoff=10", "--", "sh", "-c", script)
+
+    def show(job_id: str) -> Any:
+        return home.run(f"queue show jobs {job_id} --queue q")[0]
+
+    for text, first, second in (("upgrade", old_home, home), ("rollback", home, old_home)):
+        job_id = home.run(f"queue submit jobs --queue q --no-wait {text}")[0]["job_id"]
+        with attempting(first, "failed", "false"):
+            wait_until(lambda: show(job_id)["error"], "the first attempt")  # noqa: B023 - called at once
+        with attempting(second, "finished", "echo result"):
+            wait_until(lambda: show(job_id)["state"] == "done", "the second attempt")  # noqa: B023 - called at once
+        assert show(job_id)["reply"]["text"] == "result"
+    assert jobs_of(home, "failed") == jobs_of(home, "finished") == ["upgrade", "rollback"]
 
 
 @against(OLDEST)

@@ -1,4 +1,4 @@
-"""Waits for the results of submitted jobs, and looks jobs up. All of a client's calls for one queue share one reader."""
+"""Looks jobs up, and waits for their results. All of a client's calls for one queue share one reader."""
 
 import asyncio
 import time

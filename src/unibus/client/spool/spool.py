@@ -168,8 +168,8 @@ async def spool(
         room: The room's name or id, or `@HANDLE` for a direct room, which is created if necessary.
         path: The file, which is created if necessary. Other users must not be able to write to its directory.
         patience: Leaving the block waits for the saved messages, until none has been stored for this many seconds.
-            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. An exception
-            and `sys.exit` wait too, but Ctrl-C and cancellation do not.
+            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. The block
+            also waits after an exception or `sys.exit`, but not after Ctrl-C or a cancellation.
         url: As for `connect`.
         identity: As for `connect`.
         profile: As for `connect`.

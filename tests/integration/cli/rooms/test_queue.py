@@ -56,6 +56,19 @@ def wait_for_summary(user: CliUser, room: str, summary: str) -> str:
     return result.out
 
 
+def test_submit_without_waiting_and_show_the_job(ada: CliUser, room: str) -> None:
+    submit, show = ("queue", "submit", room, "--queue=q"), ("queue", "show", room, "--queue=q")
+    job_id = ada.run_ok(*submit, "--no-wait", "hello").strip()
+    (job,) = ada.run_json(*show, job_id)
+    assert (job["job_id"], job["state"], job["reply"]) == (job_id, "waiting", None)
+    with worker(ada, room):
+        ada.run_ok(*submit, "quiet")
+    _, row, reply = ada.run_ok(*show, job_id).splitlines()
+    assert (row.split()[1], reply) == ("done", f"hello from ada, {job['id']}")
+    assert "invalid job id" in ada.run_error(*show, "17.0")
+    assert ada.run(*submit, "--no-wait", "--timeout=1", "hello").status == 2
+
+
 def test_work_show_and_retry(ada: CliUser, room: str) -> None:
     ada.run_ok("send", room, stdin=b"fail\nflood\nquiet\nhello\n")
     with worker(ada, room, "--attempts", "2", "--backoff", "0", "--concurrency", "2"):

@@ -37,6 +37,7 @@ from unibus.client._config.profiles import Profile, ProfileSettings, resolve_pro
 from unibus.client._logs.invitations import RoomInvitation
 from unibus.client._logs.replica import LogReplica
 from unibus.client._queues.queue import check_queue_name, screen_jobs
+from unibus.client._queues.verdicts import Run, Skip, Verdict, run_unless
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, SignalPayload, bookmark_after
@@ -407,17 +408,17 @@ class Bot:
         return True
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
-        def screen(message: Message) -> str | None:
+        def screen(message: Message) -> Verdict:
             if self._skip_own(message):
-                return ""
+                return Skip()
             words = message.text.split(maxsplit=1)
             word = words[0] if words else ""
             if command := self._find_command(word):
-                return self._explain_refusal(room, message, self._allow, command[1])
+                return run_unless(self._explain_refusal(room, message, self._allow, command[1]))
             if self._looks_like_command(word) and not (message.bot or self._message_handlers):
-                return None  # run an unknown command as a job, so that exactly one replica answers
+                return Run()  # run an unknown command as a job, so that exactly one replica answers
             is_handled = self._message_handlers and (self._include_bots or not message.bot)
-            return self._explain_refusal(room, message, self._allow) if is_handled else ""
+            return run_unless(self._explain_refusal(room, message, self._allow)) if is_handled else Skip()
 
         async def call(_label: str, handler: _Handler, *arguments: object) -> bool:
             await call_handler(partial(handler, *arguments), self._handler_timeout)

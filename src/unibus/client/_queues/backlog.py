@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 
 from unibus.client._queues.events import JobRef
+from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict
 from unibus.client.messages import Message
 
 MAX_BYTES = 32 * 2**20
@@ -42,24 +43,25 @@ class Backlog:
             self.through = place
 
     def screen(
-        self, count: int, limit: int, check: Callable[[Message], str | None]
-    ) -> tuple[tuple[JobRef, ...], list[tuple[Message, str]]]:
-        """Return the next jobs to claim, and the jobs among them that `check` refuses, each with its reason.
+        self, count: int, limit: int, check: Callable[[Message], Verdict]
+    ) -> tuple[tuple[JobRef, ...], list[tuple[Message, Skip | Refuse]]]:
+        """Return the next jobs to claim, and the jobs among them that `check` skips or refuses, each with its verdict.
 
         At most `limit` of the jobs pass `check`. After `count` passing jobs, the list ends before the next refused job,
         because the worker's claim would probably not reach that job.
         """
         claim = list[JobRef]()
-        refused = list[tuple[Message, str]]()
+        refused = list[tuple[Message, Skip | Refuse]]()
         for ref, message, _ in self._jobs:
-            reason = None if ref[0] in self._passed else check(message)
-            if len(claim) - len(refused) >= (limit if reason is None else count) or len(refused) >= MAX_REFUSALS:
+            verdict = Run() if ref[0] in self._passed else check(message)
+            max_passing = limit if isinstance(verdict, Run) else count
+            if len(claim) - len(refused) >= max_passing or len(refused) >= MAX_REFUSALS:
                 break
             claim.append(ref)
-            if reason is None:
+            if isinstance(verdict, Run):
                 self._passed.add(ref[0])
             else:
-                refused.append((message, reason))
+                refused.append((message, verdict))
         return tuple(claim), refused
 
     def take_through(self, place: tuple[int, int]) -> dict[str, Message]:

@@ -19,6 +19,7 @@ from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
 from unibus.client._queues.results import QUEUE_HEADER, ResultReader
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
+from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict
 from unibus.client._queues.worker import JobSteps, Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
@@ -67,7 +68,7 @@ class Queue:
         self._room = room
         self._sender = sender  # addresses each message to this queue, and adds no bot mark of its own
         self._replies = replies
-        self._screen: Callable[[Message], str | None] = lambda _: None
+        self._screen: Callable[[Message], Verdict] = lambda _: Run()
         self._room_log = session.log
         self._log = QueueLog(context, session, room, name, handles)
 
@@ -129,18 +130,18 @@ class Queue:
                 "because a newer member would otherwise skip older jobs"
             )
 
-        def check_job(message: Message) -> str | None:
+        def check_job(message: Message) -> Verdict:
             if not is_for_queue(message, self.name):
-                return ""
+                return Skip()
             # Two queues would answer each other's replies forever.
             if message.deleted or (message.reply_to is not None and not include_replies):
-                return ""
+                return Skip()
             room = self._room_log.state
             directory = self._context.directory
             reason = explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
             ) or explain_command_age(message.sent_at, datetime.now(UTC), max_age, "the maximum age")
-            return reason or self._screen(message)
+            return Refuse(reason) if reason else self._screen(message)
 
         async def run_job(message: Message) -> Payload | None:
             return await call_handler(partial(handler, message), handler_timeout)
@@ -386,11 +387,8 @@ def _apply_requested_purges(state: QueueState) -> QueueState:
     return state
 
 
-def screen_jobs(queue: Queue, screen: Callable[[Message], str | None]) -> None:
-    """Give `queue.work` an extra filter, which refuses jobs in batches while they are being claimed.
-
-    `screen` returns None to run a job, a reason to fail the job, or "" to drop the job silently.
-    """
+def screen_jobs(queue: Queue, screen: Callable[[Message], Verdict]) -> None:
+    """Give `queue.work` an extra filter, which refuses jobs in batches while they are being claimed."""
     queue._screen = screen  # noqa: SLF001 - a method would be public API
 
 

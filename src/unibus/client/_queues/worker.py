@@ -24,6 +24,7 @@ from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.state import QueueState, retry_delay
+from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict, run_unless
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Message, Payload, Position, frame_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
@@ -52,12 +53,12 @@ class JobSteps(NamedTuple):
     """What a worker does with a job.
 
     Attributes:
-        check: Returns None if the job is to be run, or else why it fails, or "" if it is to be dropped silently.
+        check: Decides whether the job is run.
         run: Calls the handler, and returns its reply or None.
         reply: Stores the reply.
     """
 
-    check: Callable[[Message], str | None]
+    check: Callable[[Message], Verdict]
     run: Callable[[Message], Awaitable[Payload | None]]
     reply: Callable[[Message, Payload], Awaitable[None]]
 
@@ -261,19 +262,22 @@ class Worker:
         else:
             self._failures[job.id] = failure
 
-    def _check(self, message: Message) -> str | None:
-        reason = self._steps.check(message)
-        if reason is not None:
-            return reason
-        return self._state.explain_erased(message.id, message.position.sequence)
+    def _check(self, message: Message) -> Verdict:
+        verdict = self._steps.check(message)
+        if not isinstance(verdict, Run):
+            return verdict
+        return run_unless(self._state.explain_erased(message.id, message.position.sequence))
 
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
         attempts = job.attempts
         limit = self._limits.attempts
         if attempts > limit:
             return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
-        if (reason := self._check(message)) is not None:  # the result may have changed since the claim
-            return _refuse(job, label, message.sender_id, reason) if reason else None
+        verdict = self._check(message)  # the verdict may have changed since the claim
+        if isinstance(verdict, Refuse):
+            return _refuse(job, label, message.sender_id, verdict.reason)
+        if isinstance(verdict, Skip):
+            return None
         is_last_attempt.set(attempts >= limit)
         try:
             with handling(message):
@@ -390,10 +394,14 @@ class Worker:
         is_probe = count and state.needs_round_trip(self._id, now)
         if not (renew or reclaim or claim or self._done or self._failures or is_probe):
             return None
-        reject = tuple(Failure(id=job.id, sender=job.sender_id, attempts=0, error=why) for job, why in refused if why)
+        reject = tuple(
+            Failure(id=job.id, sender=job.sender_id, attempts=0, error=verdict.reason)
+            for job, verdict in refused
+            if isinstance(verdict, Refuse)
+        )
         for reason, number in Counter(failure.error for failure in reject).items():
             log.warning("queue %s: rejecting %d of its jobs: %s", self._queue.name, number, reason)
-        skip = tuple(job.id for job, why in refused if not why)
+        skip = tuple(job.id for job, verdict in refused if isinstance(verdict, Skip))
         return self._build_update(renew=renew, count=count, reclaim=reclaim, claim=claim, reject=reject, skip=skip)
 
 

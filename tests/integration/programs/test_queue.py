@@ -663,13 +663,13 @@ async def test_any_member_follows_a_job_by_its_id(open_as: Open, handle: str) ->
             ("failed", None, "ValueError: no luck"),
             ("done", None, None),
         ]
-    await sender.retry(jobs[1])
+    await sender.retry(await sender.job(failing))
     await wait_for_state(viewer, failing, "waiting")
     with pytest.raises(NotFoundError, match=f"name .*{handle}.* as a worker"):
         await alice.queue("q").job(blocked)
 
 
-async def test_ids_that_name_no_job(open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ids_that_name_no_job(open_as: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     room = await open_as("alice")
     queue = room.queue("q")
     skipped = await queue.enqueue("before the queue's start")

@@ -404,7 +404,7 @@ class QueueLog:
             return start.bookmark.position if start else START
 
     async def _replay(self, checkpoint: _StoredCheckpoint, *, keep_evicted: bool = False) -> QueueState:
-        """Apply the stored events after a checkpoint. Unlike those that arrive live, their retry delays have begun."""
+        """Apply the stored events after a checkpoint, and count their retry delays from when they were sent."""
         state = QueueState(checkpoint.snapshot, time.monotonic(), keep_evicted=keep_evicted)
         state.backdate_delays(state.active, checkpoint.age, time.monotonic())
         async with aclosing(self.read_after(state.through)) as messages:

@@ -34,7 +34,7 @@ RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
 OUTAGE_DELAY = 5.0  # seconds until a job that met an outage runs again
 LOST_LEASE_GRACE = 2.0
-"""Seconds that a handler may run on without its lease. One that has blocked the event loop is often about to return."""
+"""Seconds that a handler may continue without its lease. After blocking the event loop, it often only has to reply."""
 MAX_READ_DELAY = 2.0
 """Seconds by which a worker's reading may lag before it assumes that retention can have overtaken it."""
 _RESEND_DELAY = 1.0  # seconds

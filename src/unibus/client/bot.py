@@ -25,7 +25,7 @@ from unibus._util.sd_notify import extend_stop_timeout
 from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
-from unibus.client._bots.handlers import call_with_timeout, is_last_attempt
+from unibus.client._bots.handlers import call_handler, is_last_attempt
 from unibus.client._bots.policy import (
     DEFAULT_HANDLER_TIMEOUT,
     AllowList,
@@ -37,6 +37,7 @@ from unibus.client._config.profiles import Profile, ProfileSettings, resolve_pro
 from unibus.client._logs.invitations import RoomInvitation
 from unibus.client._logs.replica import LogReplica
 from unibus.client._queues.queue import check_queue_name, screen_jobs
+from unibus.client._queues.verdicts import Run, Skip, Verdict, run_unless
 from unibus.client._signals.requests import Request
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, SignalPayload, bookmark_after
@@ -407,20 +408,20 @@ class Bot:
         return True
 
     async def _work(self, room: Room, queue: str, joined: datetime) -> None:
-        def screen(message: Message) -> str | None:
+        def screen(message: Message) -> Verdict:
             if self._skip_own(message):
-                return ""
+                return Skip()
             words = message.text.split(maxsplit=1)
             word = words[0] if words else ""
             if command := self._find_command(word):
-                return self._explain_refusal(room, message, self._allow, command[1])
+                return run_unless(self._explain_refusal(room, message, self._allow, command[1]))
             if self._looks_like_command(word) and not (message.bot or self._message_handlers):
-                return None  # run an unknown command as a job, so that exactly one replica answers
+                return Run()  # run an unknown command as a job, so that exactly one replica answers
             is_handled = self._message_handlers and (self._include_bots or not message.bot)
-            return self._explain_refusal(room, message, self._allow) if is_handled else ""
+            return run_unless(self._explain_refusal(room, message, self._allow)) if is_handled else Skip()
 
         async def call(_label: str, handler: _Handler, *arguments: object) -> bool:
-            await call_with_timeout(handler(*arguments), self._handler_timeout)
+            await call_handler(partial(handler, *arguments), self._handler_timeout)
             return True
 
         async def run_job(message: Message) -> None:
@@ -483,7 +484,7 @@ class Bot:
         try:
             if not await call:
                 await self._send_notice(room, message, notice)
-        except (Exception, SystemExit) as error:  # an outage, or a failure that the queue may retry
+        except Exception as error:  # an outage, or a failure that the queue may retry
             if not find_outage(error) and (is_last_attempt.get() or (isinstance(error, JobError) and not error.retry)):
                 await self._send_notice(room, message, notice)
             raise
@@ -572,10 +573,8 @@ class Bot:
     async def _call(self, label: str, handler: _Handler, *arguments: object) -> bool:
         """Run a handler and return whether it succeeded."""
         try:
-            await call_with_timeout(handler(*arguments), self._handler_timeout)
-        except (Exception, asyncio.CancelledError, SystemExit) as error:  # argparse exits on a mistyped command
-            if (task := asyncio.current_task()) is not None and task.cancelling():
-                raise
+            await call_handler(partial(handler, *arguments), self._handler_timeout)
+        except Exception as error:
             if (outage := find_outage(error)) is not None:  # not the handler's fault, so the caller may retry
                 raise outage from None
             cause = f": {error}" if isinstance(error, JobError) else ""

@@ -665,8 +665,8 @@ class Room:
         """Open a queue group, whose workers share this room's messages.
 
         Args:
-            name: The queue's name. A job from `Queue.submit` runs only in its own queue, while a message from `send`
-                is a job for every queue of the room.
+            name: The queue's name. A job from `Queue.submit` or `Queue.enqueue` runs only in its own queue, while a
+                message from `send` is a job for every queue of the room.
             workers: The handles of all users who run the queue's workers, by default only this user. Other users'
                 claims on jobs are ignored.
 
@@ -1043,6 +1043,12 @@ class Room:
 def check_deletable(room: Room, message: Message) -> None:
     """Raise `ForbiddenError` unless this identity may delete the message."""
     check_may_delete(room._log.state, room._context.user, message.sender_id)  # noqa: SLF001 - not public API
+
+
+def explain_send_delay(room: Room) -> str | None:
+    """Return the error that holds the room's queued messages back, if one is known."""
+    error = room._session.outbox.transient_error  # noqa: SLF001 - a method would be public API
+    return None if error is None else error.message
 
 
 def ignore_requests(room: Room) -> None:

@@ -5,22 +5,22 @@ import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from copy import deepcopy
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import Literal, Protocol, Unpack
+from typing import Protocol, Unpack
 
 from unibus._util.iterators import fail_after_cancel
-from unibus.client._bots.chains import handling
-from unibus.client._bots.handlers import call_with_timeout
+from unibus.client._bots.handlers import call_handler
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import MAX_WAIT, Cancel, Purge, Retry
+from unibus.client._queues.job import Job, describe_claimed, format_job_id, parse_job_id
 from unibus.client._queues.log import QueueLog
 from unibus.client._queues.requests import claim_requests
 from unibus.client._queues.results import QUEUE_HEADER, ResultReader
 from unibus.client._queues.state import MAX_ACTIVE, QueueState, may_retry
-from unibus.client._queues.worker import Limits, Worker
+from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict
+from unibus.client._queues.worker import JobSteps, Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
@@ -35,25 +35,6 @@ _Handler = Callable[[Message], Awaitable[Payload | None]]
 
 class _Room(MessageRoom, Protocol):
     def requests(self) -> AsyncGenerator[Request, None]: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Job:
-    """A message that a queue has not finished, as yielded by `Queue.jobs`.
-
-    Attributes:
-        message: The message.
-        state: "waiting" for its first or next attempt, "running", or "failed" with no attempt left.
-        attempts: How many attempts have begun.
-        worker: The host name, process id and random suffix of the worker that holds its lease, if it is running.
-        error: Why the job's last attempt failed, if an attempt has failed.
-    """
-
-    message: Message
-    state: Literal["waiting", "running", "failed"]
-    attempts: int = 0
-    worker: str | None = None
-    error: str | None = None
 
 
 class Queue:
@@ -87,7 +68,7 @@ class Queue:
         self._room = room
         self._sender = sender  # addresses each message to this queue, and adds no bot mark of its own
         self._replies = replies
-        self._screen: Callable[[Message], str | None] = lambda _: None
+        self._screen: Callable[[Message], Verdict] = lambda _: Run()
         self._room_log = session.log
         self._log = QueueLog(context, session, room, name, handles)
 
@@ -113,7 +94,8 @@ class Queue:
         Args:
             handler: Called with each job's message. The handler's result, unless None, is sent as a reply. If the
                 handler raises, the attempt has failed, and the room's members can read the error. An `UnavailableError`
-                does not count as an attempt. The handler is cancelled if the lease is lost, or by `cancel`.
+                does not count as an attempt. The handler runs in a task of its own, which is cancelled if the lease is
+                lost, or by `cancel`.
             concurrency: How many jobs this worker runs at once.
             attempts: How often a job is tried before it is marked as failed. An expired lease counts too.
             backoff: Seconds before the second attempt. The delay then doubles, up to five minutes.
@@ -148,29 +130,28 @@ class Queue:
                 "because a newer member would otherwise skip older jobs"
             )
 
-        def check_job(message: Message) -> str | None:
+        def check_job(message: Message) -> Verdict:
             if not is_for_queue(message, self.name):
-                return ""
+                return Skip()
             # Two queues would answer each other's replies forever.
             if message.deleted or (message.reply_to is not None and not include_replies):
-                return ""
+                return Skip()
             room = self._room_log.state
             directory = self._context.directory
             reason = explain_refusal(
                 message, room, directory, allowed, include_removed=include_removed, writers_only=True
             ) or explain_command_age(message.sent_at, datetime.now(UTC), max_age, "the maximum age")
-            return reason or self._screen(message)
+            return Refuse(reason) if reason else self._screen(message)
 
-        async def run_job(message: Message) -> None:
-            with handling(message):
-                if (reply := await call_with_timeout(handler(message), handler_timeout)) is not None:
-                    await self._reply(message, reply)
+        async def run_job(message: Message) -> Payload | None:
+            return await call_handler(partial(handler, message), handler_timeout)
 
         await self._log.session.sealer.require_writable()
         open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
         state = await open_queue()
         on_ready()
-        await Worker(self._log, state, open_queue, run_job, check_job, limits, stop or asyncio.Event()).run()
+        steps = JobSteps(check_job, run_job, self._reply)
+        await Worker(self._log, state, open_queue, steps, limits, stop or asyncio.Event()).run()
 
     async def _reply(self, job: Message, reply: Payload) -> None:
         key = secrets.token_urlsafe(12)  # a reply that was not acknowledged may still have been stored
@@ -192,7 +173,7 @@ class Queue:
     ) -> Message | None:
         """Send a job to this queue only, and wait until it is done or has no attempt left.
 
-        `Room.send` does not wait, but its message is a job for every queue of the room.
+        `enqueue` does not wait. Neither does `Room.send`, but its message is a job for every queue of the room.
 
         Args:
             data: The payload, as for `Room.send`.
@@ -214,14 +195,61 @@ class Queue:
             BusRestoredError: The bus lost messages meanwhile, so the job may be gone.
             InvalidInputError: A user who runs the queue's workers passed `reply_to`.
         """
+        self._check_job_options(options)
+        send = partial(self._sender.send, data, idempotency_key=idempotency_key, **options)
+        return await self._share_reader().submit(send, timeout, has_key=idempotency_key is not None)
+
+    async def enqueue(
+        self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]
+    ) -> str:
+        """Send a job to this queue only, and return its id once the job is stored. No worker needs to exist yet.
+
+            job_id = await queue.enqueue({"item": "tea"})
+
+        Args:
+            data: The payload, as for `Room.send`.
+            idempotency_key: Stores the job only once, as for `submit`. A repeated call returns the first job's id.
+            **options: Headers, as for `Room.send`.
+
+        Returns:
+            The id for `job`: an opaque string that needs no escaping in a URL.
+
+        Raises:
+            InvalidInputError: A user who runs the queue's workers passed `reply_to`.
+        """
+        self._check_job_options(options)
+        receipt = await self._sender.send(data, idempotency_key=idempotency_key, **options)
+        return format_job_id(receipt.sequence, receipt.id)
+
+    async def job(self, job_id: str) -> Job:
+        """Look up a job's state and reply, without waiting for the job. Any member of the room can do this.
+
+            job = await queue.job(job_id)
+            if job.state == "done" and job.reply:
+                print(job.reply.text)
+
+        Looking up a job that is done reads every message between the job and its result.
+
+        Args:
+            job_id: The result of `enqueue`, or a `Job.id`.
+
+        Returns:
+            The job. Only the `workers` given to `Room.queue` can make it done or failed.
+
+        Raises:
+            NotFoundError: The id is malformed, unknown or another queue's, or the job was cancelled, purged or removed
+                by retention. Or the queue has had workers, but none of them is in `workers`.
+        """
+        receipt = parse_job_id(job_id)
+        return await self._share_reader().look_up(receipt)
+
+    def _share_reader(self) -> ResultReader:
+        readers = self._log.session.result_readers.values()
+        return next((reader for reader in readers if reader.serves(self._log)), None) or ResultReader(self._log)
+
+    def _check_job_options(self, options: SendOptions) -> None:
         if options.get("reply_to") is not None and self._handle in self._log.workers:
             raise InvalidInputError(f"a reply from {self._handle}, who is a worker, is never a job: omit reply_to")
-        readers = self._log.session.result_readers.values()
-        reader = next((reader for reader in readers if reader.serves(self._log)), None)
-        if reader is None:
-            reader = ResultReader(self._log)
-        send = partial(self._sender.send, data, idempotency_key=idempotency_key, **options)
-        return await reader.submit(send, timeout, has_key=idempotency_key is not None)
 
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
@@ -258,14 +286,7 @@ class Queue:
         async with aclosing(self._log.read_frames(job.place[0] for job in claimed.values())) as messages:
             async for message in messages:
                 if (job := claimed.get(message.id)) is not None:
-                    worker = job.worker if job.wait else ""  # a revoked device's lease has no length
-                    yield Job(
-                        message,
-                        "failed" if job.id in failed else "running" if worker else "waiting",
-                        job.attempts,
-                        worker or None,
-                        job.error or None,
-                    )
+                    yield describe_claimed(message, job, has_failed=job.id in failed)
         if state.waiting_after < state.last_job:
             await self._log.report_expired(state, state.waiting_after)
             async with aclosing(self._log.read_jobs(state.waiting_after)) as waiting:
@@ -277,7 +298,7 @@ class Queue:
         """Give failed jobs a new set of attempts.
 
         Args:
-            *jobs: Failed jobs, from `jobs`.
+            *jobs: Failed jobs, from `job` or `jobs`.
 
         Returns:
             The jobs that were retried. Jobs older than the latest 1,000 failed jobs can be retried only by a user who
@@ -316,7 +337,7 @@ class Queue:
         """Delete jobs, like `Message.delete`, and interrupt those that are running.
 
         Args:
-            *jobs: Jobs in any state, from `jobs`.
+            *jobs: Jobs in any state, from `job` or `jobs`.
 
         Raises:
             ForbiddenError: This identity is neither a job's sender nor an owner of the room. Nothing is cancelled then.
@@ -366,11 +387,8 @@ def _apply_requested_purges(state: QueueState) -> QueueState:
     return state
 
 
-def screen_jobs(queue: Queue, screen: Callable[[Message], str | None]) -> None:
-    """Give `queue.work` an extra filter, which refuses jobs in batches while they are being claimed.
-
-    `screen` returns None to run a job, a reason to fail the job, or "" to drop the job silently.
-    """
+def screen_jobs(queue: Queue, screen: Callable[[Message], Verdict]) -> None:
+    """Give `queue.work` an extra filter, which refuses jobs in batches while they are being claimed."""
     queue._screen = screen  # noqa: SLF001 - a method would be public API
 
 

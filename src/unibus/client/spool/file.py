@@ -19,7 +19,7 @@ from filelock import FileLock, Timeout
 
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
-from unibus._util.tasks import retrieve_exception
+from unibus._util.tasks import retrieve_exception, wait_shielded
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.client.messages import encode_message
 from unibus.errors import InvalidInputError, SpoolError, TooLargeError, UpgradeRequiredError
@@ -51,6 +51,10 @@ _SCHEMA = (
 
 class SpoolUsageError(InvalidInputError):
     """The spool cannot be used with this key, bus or room. Unlike its base class, it never comes from a node."""
+
+
+class SpoolAccessError(SpoolError):
+    """The file is intact, but cannot be used at the moment, for example because the disk is full."""
 
 
 class NewerSpoolError(UpgradeRequiredError):
@@ -253,7 +257,7 @@ class SpoolFile:
             remedy = "check that the disk has free space, and that the directory is writable"
             if name.startswith("SQLITE_BUSY"):
                 remedy = "end the program that keeps it locked"
-            raise SpoolError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
+            raise SpoolAccessError(f"cannot use the spool {self.path}: {error}; {remedy}") from error
 
     def _foreign_file_error(self) -> SpoolError:
         return SpoolError(f"{self.path} is not a spool, or its start is damaged: use another file")
@@ -287,7 +291,7 @@ class FileThread:
         async with self._lock:
             call = asyncio.get_running_loop().run_in_executor(None, partial(method, self._file, *args, **kwargs))
             try:
-                return await asyncio.shield(call)
+                return await wait_shielded(call)
             finally:
                 while not call.done():
                     with suppress(asyncio.CancelledError):  # the first cancellation is still being raised

@@ -16,15 +16,14 @@ from unibus._util.tasks import backoff_delays, cancel_tasks
 from unibus.client._sending.batching import PublishFuture
 from unibus.client.client import Client, is_link_slow
 from unibus.client.messages import Receipt
-from unibus.client.room import Room
-from unibus.client.spool.file import FileThread, NewerSpoolError, SpoolFile, SpoolUsageError
+from unibus.client.room import Room, explain_send_delay
+from unibus.client.spool.file import FileThread, NewerSpoolError, SpoolAccessError, SpoolFile, SpoolUsageError
 from unibus.errors import ForbiddenError, NotFoundError, SpoolError, UnavailableError, UnibusError, UnknownUserError
 
 POLL_INTERVAL = 0.25  # seconds between checks for the messages and the lock of other programs
 STALL_NOTICE_SECONDS = 2.0
 MAX_RECONNECT_DELAY = 10.0  # seconds
 MAX_RETRY_AFTER = 60.0  # seconds; a proxy's mistake must not stop the sending for a day
-MAX_CLOCK_STEP = 60.0  # seconds
 
 Connector = Callable[[str | None], AbstractAsyncContextManager[Client]]
 """Connects to the bus. The argument is the bus id that the spool has recorded, if any."""
@@ -38,6 +37,8 @@ def is_final(error: Exception, *, has_verified_bus: bool) -> bool:
     The base classes cannot decide this, because a node, a proxy or a wrong clock can cause errors of nearly every one.
     Before the bus is verified, "not found" and "forbidden" are not about the room: the node may have no data yet.
     """
+    if isinstance(error, SpoolAccessError):
+        return False
     if isinstance(error, SpoolError | SpoolUsageError | NewerSpoolError | UnknownUserError):
         return True
     return has_verified_bus and isinstance(error, ForbiddenError | NotFoundError)
@@ -73,6 +74,7 @@ class SpoolSender:
         self._connect = connect
         self._patience = patience
         self._last_id: int | None = None  # set when the input ends: later messages are left to those who saved them
+        self._stored_through: int | None = None  # the last message that the bus has stored, until it is deleted
         self._progress_at = time.monotonic()
         self._is_connecting = False
         self._has_verified_bus = False  # in the current attempt
@@ -98,8 +100,11 @@ class SpoolSender:
 
     async def run(self) -> None:
         """Send until the input has ended. Raise a final error at once, and after the input any error but an outage."""
-        while await self._wait_for_turn():
+        while True:
             try:
+                await self._delete_stored()  # if this failed before, the batch must not be sent again
+                if not await self._wait_for_turn():
+                    return
                 await self._connect_and_send()
             except Exception as error:
                 if is_final(error, has_verified_bus=self._has_verified_bus):
@@ -148,7 +153,6 @@ class SpoolSender:
 
     async def _connect_and_send(self) -> None:
         started_at = time.monotonic()
-        clock_offset = time.time() - started_at
         self._has_verified_bus = False
         async with AsyncExitStack() as stack:
             # Only the client's own timeout ends a connection attempt, because that timeout allows for a slow line.
@@ -162,9 +166,6 @@ class SpoolSender:
             # Connecting is no stall, and logging in to NATS will take about as many round trips again.
             self._progress_at += 2 * (time.monotonic() - started_at)
             while await self._wait_for_turn():
-                # Only a new connection checks the clock. Readers would skip a message with a wrong date as expired.
-                if abs(time.time() - time.monotonic() - clock_offset) > MAX_CLOCK_STEP:
-                    return
                 await self._send_batch(client, room)
 
     async def _open_client(self, stack: AsyncExitStack) -> Client:
@@ -217,7 +218,7 @@ class SpoolSender:
             # The library goes on after a frame whose outcome it cannot find out, so later messages would overtake that
             # frame's. Such a frame has been unacknowledged for minutes, and by then nothing is queued behind it.
             _withdraw_queued(futures, keep=len(receipts) + 1)
-            await self._wait_while_progressing(collector, client)
+            await self._wait_while_progressing(collector, client, room)
         finally:
             _withdraw_queued(futures, keep=len(receipts))
             await cancel_tasks(collector)
@@ -227,10 +228,17 @@ class SpoolSender:
             if receipts:
                 self.sent_count += len(receipts)
                 self.last_receipt = receipts[-1]
-                await self._file.run(SpoolFile.delete_through, batch[len(receipts) - 1].id)
-                self._progress_at = time.monotonic()
-                self._delays = backoff_delays(cap=MAX_RECONNECT_DELAY)
-                self._set_stall_reason(None)
+                self._stored_through = batch[len(receipts) - 1].id
+                await self._delete_stored()
+
+    async def _delete_stored(self) -> None:
+        if self._stored_through is None:
+            return
+        await self._file.run(SpoolFile.delete_through, self._stored_through)
+        self._stored_through = None
+        self._progress_at = time.monotonic()
+        self._delays = backoff_delays(cap=MAX_RECONNECT_DELAY)
+        self._set_stall_reason(None)
 
     async def _drop(self, message_id: int) -> None:
         await self._file.run(SpoolFile.delete, message_id)
@@ -238,13 +246,13 @@ class SpoolSender:
         self._progress_at = time.monotonic()
         log.error("dropped message %d of the spool %s, because it is damaged", message_id, self._file.path)
 
-    async def _wait_while_progressing(self, collector: "asyncio.Task[None]", client: Client) -> None:
+    async def _wait_while_progressing(self, collector: "asyncio.Task[None]", client: Client, room: Room) -> None:
         started_at = time.monotonic()
         while not collector.done():
             if is_link_slow(client):  # giving up on a large message would block the spool for good
                 self._progress_at = time.monotonic()
             elif time.monotonic() - started_at > STALL_NOTICE_SECONDS:
-                self._set_stall_reason(client.connection_error or "no acknowledgement yet")
+                self._set_stall_reason(client.connection_error or explain_send_delay(room) or "no acknowledgement yet")
             if self._is_out_of_patience():
                 return
             await asyncio.wait([collector], timeout=POLL_INTERVAL)

@@ -13,7 +13,7 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from unibus._util.tasks import cancel_tasks, check_loop, wait_first
+from unibus._util.tasks import cancel_tasks, check_loop, wait_first, wait_shielded
 from unibus.client._config.profiles import Profile, note_options
 from unibus.client._http.api import DEFAULT_TIMEOUT
 from unibus.client._http.nodes import NodePool, parse_urls
@@ -125,7 +125,7 @@ class Spool:
         self._is_open = False
         if not self._sending.done():
             self._sender.end_input(await self._file.run(SpoolFile.last_id))
-        await asyncio.shield(self._sending)
+        await wait_shielded(self._sending)
         if count := self._sender.dropped_count:
             raise SpoolError(f"damaged messages were dropped from the spool {self._file.path}: {count}; check its disk")
 
@@ -161,14 +161,15 @@ async def spool(
     power cut. Several programs can share the file, including `unibus send --spool`.
 
     While the block runs, the spool retries after every failure, and logs the reason to `unibus.client`. The exceptions
-    are the bus's refusal of this key or room, and a file that cannot be used. `Spool.send` then raises that error.
+    are the bus's refusal of this key or room, and a damaged file. `Spool.send` then raises that error. While the disk
+    is full, `Spool.send` raises too, but the spool continues once there is space.
 
     Args:
         room: The room's name or id, or `@HANDLE` for a direct room, which is created if necessary.
         path: The file, which is created if necessary. Other users must not be able to write to its directory.
         patience: Leaving the block waits for the saved messages, until none has been stored for this many seconds.
-            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. Ctrl-C and
-            cancellation do not wait.
+            The default is 5, or 30 with several URLs. An attempt to connect can take up to `timeout` longer. The block
+            also waits after an exception or `sys.exit`, but not after Ctrl-C or a cancellation.
         url: As for `connect`.
         identity: As for `connect`.
         profile: As for `connect`.
@@ -241,7 +242,7 @@ async def _run_spool(file: FileThread, sender: SpoolSender) -> AsyncIterator[Spo
     opened = Spool(file, sender)
     try:
         yield opened
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         try:
             await opened._drain()  # the messages from before the error can still be sent
         except UnibusError as failure:
@@ -297,4 +298,4 @@ async def pipe_to_spool(opened: Spool, batches: AsyncIterator[list[bytes]]) -> N
         async for batch in batches:
             await opened._save(batch, None, is_pipe=True)
 
-    await wait_first(save(), asyncio.shield(opened._sending))
+    await wait_first(save(), wait_shielded(opened._sending))

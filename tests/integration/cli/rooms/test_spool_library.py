@@ -2,8 +2,8 @@
 
 import asyncio
 import sqlite3
-import time
-from contextlib import closing
+import sys
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,8 @@ import unibus.sync
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.cli_devices import history
+from tests.support.clocks import SteppedClock
+from tests.support.full_disk import full_disk
 from tests.support.polling import eventually, wait_until
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.spools import count_waiting, save
@@ -76,15 +78,15 @@ async def test_nothing_is_sent_while_the_clock_is_wrong(
         return await spool.count_waiting() == 0
 
     await asyncio.to_thread(ada.run_ok, "room", "retention", room, "--age", "12h")
-    real_time = time.time
+    clock = SteppedClock(monkeypatch)
     async with unibus.spool(room, path, **online) as spool:
         await spool.send("before")
         await eventually(is_empty)
-        with monkeypatch.context() as patch:
-            patch.setattr(time, "time", lambda: real_time() - 86_400)
-            await spool.send("during")
-            assert "clock" in await eventually(lambda: spool.stall_reason)
-            assert await spool.count_waiting() == 1
+        clock.offset = -86_400
+        await spool.send("during")
+        assert "clock" in await eventually(lambda: spool.stall_reason)
+        assert await spool.count_waiting() == 1
+        clock.offset = 0
     assert history(ada, room) == ["before", "during"]
 
 
@@ -132,6 +134,41 @@ def test_error_in_the_block_still_sends(ada: CliUser, room: str, path: Path, onl
         spool.send("before")
         raise ZeroDivisionError
     assert history(ada, room) == ["before"]
+
+
+def test_exit_in_the_block_still_sends(ada: CliUser, room: str, path: Path, online: dict[str, Any]) -> None:
+    async def report() -> None:
+        async with unibus.spool(room, path, **online) as spool:
+            await spool.send("asyncio")
+            sys.exit(3)
+
+    with pytest.raises(SystemExit, match="3"):
+        asyncio.run(report())
+    assert history(ada, room) == ["asyncio"]
+    with pytest.raises(SystemExit, match="3"), unibus.sync.spool(room, path, **online) as spool:  # noqa: PT012 - the subject
+        spool.send("blocking")
+        sys.exit(3)
+    assert history(ada, room) == ["asyncio", "blocking"]
+
+
+async def test_recovers_from_a_full_disk_and_repeats_nothing(
+    ada: CliUser, room: str, path: Path, online: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delete_through = spool_file.SpoolFile.delete_through
+    attempts: list[int] = []
+
+    def fill_disk_and_delete(file: spool_file.SpoolFile, message_id: int) -> None:
+        attempts.append(message_id)
+        with full_disk() if len(attempts) <= 3 else nullcontext():
+            delete_through(file, message_id)
+
+    monkeypatch.setattr(spool_file.SpoolFile, "delete_through", fill_disk_and_delete)
+    async with unibus.spool(room, path, **online) as spool:
+        await spool.send("in flight")
+        assert "free space" in await eventually(lambda: spool.stall_reason)
+        await eventually(lambda: spool.stall_reason is None)
+        await spool.send("later")
+    assert history(ada, room) == ["in flight", "later"]
 
 
 def test_ctrl_c_does_not_wait(path: Path, online: dict[str, Any]) -> None:

@@ -125,6 +125,8 @@ class HeldCluster(BrokerCluster):
 async def cluster(filled: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[HeldCluster]:
     """A stopped cluster with a large store."""
     home = shutil.copytree(filled, tmp_path / "cluster")
+    stack = AsyncExitStack()
+    cluster = HeldCluster(home, stack)
     run_keeper = IndexKeeper.run
 
     async def load_when_allowed(keeper: IndexKeeper) -> None:
@@ -142,8 +144,7 @@ async def cluster(filled: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(rooms_stream, "DUPLICATE_WINDOW", 1)
     monkeypatch.setattr(IndexKeeper, "run", load_when_allowed)
     monkeypatch.setattr(scrubber, "inspect", inspect_when_allowed)
-    async with AsyncExitStack() as stack:
-        cluster = HeldCluster(home, stack)
+    async with stack:
         yield cluster
     shutil.rmtree(home)
 

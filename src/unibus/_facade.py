@@ -7,6 +7,7 @@ from unibus._util.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from unibus._util.addresses import is_local
+    from unibus.client._attention.alerts import stored_at
     from unibus.client._attention.asker import may_be_refused
     from unibus.client._attention.loading import fetch_messages, look_back
     from unibus.client._attention.questions import is_late
@@ -59,6 +60,7 @@ else:
         __name__,
         {
             "unibus._util.addresses": "is_local",
+            "unibus.client._attention.alerts": "stored_at",
             "unibus.client._attention.asker": "may_be_refused",
             "unibus.client._attention.loading": "fetch_messages look_back",
             "unibus.client._attention.questions": "is_late",

@@ -636,6 +636,21 @@ async def test_saved_position_is_not_trusted_after_a_restore(team: Team) -> None
         assert ("fire", "Urgent, from bob in ops") in take(session.local_outlet)
 
 
+async def test_reports_stay_quiet_across_restarts_and_bury_no_text(team: Team) -> None:
+    async with run_session(team) as session:
+        await send(session, team.bob, "the disk is failing")
+        await send(session, team.bob, *['{"cpu": 9}'] * 150)
+        await settle(session, team.bob)
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert take(session.local_outlet) == [("bob in ops", "the disk is failing")]
+        session.preferences.read_marks.mark_read(team.bob.id, session.feeds[team.bob.id].last)
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        await send(session, team.bob, '{"cpu": 9}')
+        assert take(session.local_outlet) == []
+
+
 async def test_a_backlog_delays_no_recent_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RoomFeed, "_load_unread", lambda *_: asyncio.Event().wait())
     await team.bob.send(FAILURE)

@@ -79,6 +79,20 @@ def is_output(text: str, content_type: str | None) -> bool:
     return _media_type(content_type) not in {MARKDOWN, JSON} and bool(_OUTPUT.search(text, 0, COLLAPSED.chars))
 
 
+def is_json_object(data: bytes) -> bool:
+    """Return whether a body is a JSON object. The content type does not tell, because `unibus send` declares none."""
+    body = data.strip()
+    if not (body.startswith(b"{") and body.endswith(b"}")):
+        return False
+    if len(body) > MAX_FORMATTED_CHARS:  # nobody types this much, and parsing would let a sender stall the event loop
+        return True
+    try:
+        json.loads(body.decode(errors="replace"))
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
 def unformat(text: str, content_type: str | None) -> str:
     """Return the start of a body without colour codes, and without the syntax of Markdown or of a JSON object."""
     if _media_type(content_type) == JSON and len(text) <= MAX_FORMATTED_CHARS:

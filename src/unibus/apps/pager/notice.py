@@ -24,6 +24,7 @@ _PLURALS: dict[Kind, str] = {
     "high": "high-priority alerts",
     "normal": "messages",
     "low": "low-priority alerts",
+    "report": "reports",
 }
 
 

@@ -16,6 +16,8 @@ CHAT = do("say", "bob", "hello")
 MENTION = do("say", "bob", "@me look")
 MOTION = do("say", "nas", "at the door", headers={"title": "Motion"}, source="camera")
 BACKUP = do("say", "nas", "3 GiB", headers={"title": "Backup done"})
+REPORT = do("say", "nas", '{"cpu": 12, "load": NaN}')
+FLOOD = [REPORT] * 120
 
 
 class Rule(NamedTuple):
@@ -70,6 +72,40 @@ MESSAGES = {
         {0: [do("go_offline"), CHAT], 1: [do("read"), LEAK], 2: [do("resolve", "Leak"), MENTION], 3: [do("go_online")]},
         {3: ["bob in ops"]},
     ),
+}
+REPORTS = {
+    "a stream of reports falls quiet after ten": Rule(
+        {minute: [REPORT] * 4 for minute in range(15)},
+        {0: ["4 reports in ops"], 1: ["8 reports in ops"]},
+    ),
+    "reading does not restart the count of reports": Rule(
+        {0: [REPORT]} | {minute: [do("read"), REPORT] for minute in range(1, 15)},
+        {minute: ["nas in ops"] for minute in range(10)},
+    ),
+    "reports notify again once the hour has only ten, and the muted ones never do": Rule(
+        {0: FLOOD, HOUR - 1: [REPORT], HOUR: [REPORT], DAY: [do("read"), REPORT]},
+        {HOUR: ["nas in ops"], DAY: ["nas in ops"]},
+        minutes=2 * DAY,
+    ),
+    "a flood of reports hides nothing, not even its sender's text": Rule(
+        {0: [do("say", "nas", "{oops}"), CHAT, MENTION, LEAK, do("ask", "Deploy?", minutes=60), *FLOOD]},
+        {0: ["Leak", "Deploy?", "bob in ops", "2 messages in ops"]},
+        minutes=4,
+    ),
+    "a report's notification does not delay chat": Rule(
+        {0: [do("go_offline"), REPORT, CHAT], 1: [do("go_online")]},
+        {1: ["bob in ops", "nas in ops"]},
+    ),
+    "a JSON object with a priority, a source or a mention is no report": Rule(
+        {
+            0: FLOOD,
+            1: [do("say", "nas", '{"a": 1}', headers={"priority": "3"})],
+            2: [do("say", "nas", '{"b": 2}', source="camera")],
+            3: [do("say", "nas", '{"for": "@me"}')],
+        },
+        {1: ['{"a": 1}'], 2: ['{"b": 2}'], 3: ["nas in ops"]},
+    ),
+    "a large JSON object is a report too": Rule({0: [do("say", "nas", f'{{"log": "{"x" * 20_000}"}}')] * 11}, {}),
 }
 REMINDERS = {
     "an urgent alert reminds less and less often, and then daily": Rule(
@@ -162,7 +198,7 @@ SETTINGS = {
         {0: ["Leak"], 5: STILL_OPEN, 15: STILL_OPEN},
     ),
 }
-RULES = MESSAGES | REMINDERS | OUTCOMES | SETTINGS
+RULES = MESSAGES | REPORTS | REMINDERS | OUTCOMES | SETTINGS
 
 
 @pytest.mark.parametrize("rule", RULES.values(), ids=list(RULES))

@@ -3,11 +3,12 @@
 from typing import Literal, get_args
 
 from unibus import AlertState, Message, OpenItems, QuestionState
+from unibus.apps._rendering.body import is_json_object
 from unibus.apps._rendering.mentions import is_mentioned
 from unibus.apps._sources.checks import OWN_CHECK, RECOVERY_OUTCOME, check_name
 from unibus.model.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 
-Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved"]
+Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved", "report"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
 
@@ -21,9 +22,16 @@ def classify(message: Message, *, mentioned: bool) -> Kind:
         return "urgent"
     if mentioned:
         return "mention"
+    if _is_report(message):
+        return "report"
     if priority == DEFAULT_PRIORITY:
         return "normal"
     return "high" if priority > DEFAULT_PRIORITY else "low"
+
+
+def _is_report(message: Message) -> bool:
+    """Return whether a message is only data. With a sequence id, the message could update an open alert."""
+    return is_json_object(message.data) and is_chat(message) and series_tag(message) is None
 
 
 def is_incoming(message: Message, user: str) -> bool:

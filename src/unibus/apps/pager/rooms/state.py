@@ -16,6 +16,7 @@ from unibus.apps._json_file import hash_secret
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.rooms.kinds import IMPORTANT, KINDS, Kind, asks_user, classify, is_incoming, mentions_user
+from unibus.apps.pager.rooms.reports import ReportRate
 from unibus.apps.pager.rooms.unread import Entry, UnreadMessages
 
 MAX_HISTORY_AGE = timedelta(days=1)  # in a room that is new to this interface, older messages do not notify
@@ -50,6 +51,7 @@ class Summary:
         has_items: Whether all open items are loaded.
         has_unread: Whether all unread messages are loaded.
         held_until: While the items are loading, the position up to which a series' messages could be repeats.
+        reports_muted_until: The position up to which reports do not notify, because too many have arrived.
     """
 
     room_id: str
@@ -69,6 +71,7 @@ class Summary:
     has_items: bool
     has_unread: bool
     held_until: Position | None
+    reports_muted_until: Position
 
 
 class RoomState:
@@ -80,8 +83,8 @@ class RoomState:
         preferences: The user's read marks, and the cache in which this state is saved.
         max_bytes: The limit for the unread messages of each kind.
         history_end: The room's last message when this launch began to follow it.
-        stand_in: The state that serves while this one reads the room's backlog. They share their items. Without it,
-            this is the stand-in, which gets only the recent messages.
+        stand_in: The state that serves while this one reads the room's backlog. They share their items, and their
+            count of reports. Without it, this is the stand-in, which gets only the recent messages.
 
     Attributes:
         position: That of the last message that was applied.
@@ -107,6 +110,7 @@ class RoomState:
         self.has_unread = False
         self.holds_series = stand_in is None
         self.inherited_ids: frozenset[str] = stand_in.inherited_ids if stand_in else frozenset()
+        self.report_rate: ReportRate = stand_in.report_rate if stand_in else ReportRate()
         self.position = START
         self._client = client
         self._room = room
@@ -143,9 +147,12 @@ class RoomState:
             self._preferences.cache.remember_typed(message)
             return
         mentioned = self._is_mentioned(message)
+        kind = classify(message, mentioned=mentioned)
+        if kind == "report":
+            self.report_rate.add(message)
         if self._is_news(message, mentioned=mentioned):
             is_old = self._is_new and message.position <= self._history_end and message.sent_at < self._old_before
-            self._unread.add(classify(message, mentioned=mentioned), Entry(message, old=is_old, mentioned=mentioned))
+            self._unread.add(kind, Entry(message, old=is_old, mentioned=mentioned))
 
     def _is_mentioned(self, message: Message) -> bool:
         is_reply_to_user = message.reply_to in self._preferences.cache.typed.get(self._room.id, ())
@@ -268,6 +275,7 @@ class RoomState:
             has_items=self.has_items,
             has_unread=self.has_unread,
             held_until=self._history_end if self.holds_series else None,
+            reports_muted_until=self.report_rate.muted_until,
         )
 
     def _hash_items(self, now: datetime, gaps: list[str]) -> str:

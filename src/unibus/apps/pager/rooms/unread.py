@@ -1,4 +1,4 @@
-"""A room's unread messages. Only the latest of each kind are kept, so that chat cannot bury an alert."""
+"""A room's unread messages. Only the latest of each kind are kept, so that a flood buries no other kind."""
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterator

@@ -27,6 +27,10 @@ def select_messages(room: Summary, settings: RoomSettings) -> dict[Kind, list[En
     }
     if settings.level == "backup":  # the other urgent alerts have a `Trigger`
         selected["urgent"] = [entry for entry in selected["urgent"] if entry.mentioned]
+    if "report" in selected:
+        selected["report"] = [
+            entry for entry in selected["report"] if entry.message.position > room.reports_muted_until
+        ]
     in_series = [entry for entries in selected.values() for entry in entries if entry.series]
     latest = {entry.series: entry for entry in sorted(in_series, key=lambda entry: entry.message.position)}
     if not room.has_items:  # a resolution may turn out to be older than the failure

@@ -11,6 +11,8 @@ const LEVELS = {
   backup: "Urgent alerts as a standby",
   none: "Nothing",
 };
+const REPORT_RULE =
+  "Reports, which are JSON objects without a priority or a source, do not notify while over ten have arrived here in the last hour.";
 const ICONS = { all: "bell", mentions: "at-sign", backup: "shield-check", none: "bell-off" };
 
 export const NotificationSetting = paired ? PushSetting : DesktopSetting;
@@ -28,6 +30,7 @@ function Level({ room }) {
   return html`
     <${Select} label="Notify me of" name="level" options=${LEVELS} initial=${level}
       onChange=${(event) => setLevel(event.target.value)} />
+    ${level === "all" && html`<small>${REPORT_RULE}</small>`}
     ${
       level === "backup" &&
       html`<${Field} label="After minutes" name="minutes" type="number" min="1" max="1440" required

@@ -33,7 +33,7 @@ async def test_demo_shows_a_question_an_alert_and_a_fleet(tmp_path: Path) -> Non
         await eventually(lambda: needs_attention("Disk almost full"))
 
         [fleet] = (room for room in state["rooms"] if room["name"] == "fleet")
-        assert fleet["level"] == "mentions"  # or every report would notify
+        assert fleet["level"] == "all"
 
         assert json.loads(printed)["url"].endswith(f"&latest={fleet['id']}")
 

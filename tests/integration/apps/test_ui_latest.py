@@ -1,11 +1,13 @@
 """When the web interface asks the node for each member's latest message, and what a hostile member can put in a row."""
 
 import json
+import time
 from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
 
+from tests.support import device_reports
 from tests.support.bus import run_bus
 from tests.support.polling import eventually
 from unibus import Client, Message, Room
@@ -91,7 +93,7 @@ async def test_messages_are_forgotten_when_no_page_asks(
 
 async def test_a_hostile_object_is_bounded_and_revealed(room: Room) -> None:
     values = {"k" * 500: "\u202e" * 500, "k" * 501: 1, "lone": "\ud800", "lines": "a\nb", "huge": 10**400, "on": True}
-    values |= {f"key{number}": [number] for number in range(100)}
+    values |= {"n" * 5000: {"a": {"b": 1}}} | {f"key{number}": [number] for number in range(100)}
     view = report_view(await send(room, json.dumps(values)))
     assert len(view.fields) <= MAX_FIELDS
     assert len(view.fields) + view.omitted == len(values)
@@ -100,6 +102,29 @@ async def test_a_hostile_object_is_bounded_and_revealed(room: Room) -> None:
     fields = {field.key: field for field in view.fields}
     assert [fields[key].text for key in ("lone", "lines", "on", "key1")] == ["⟨U+D800⟩", "a b", "true", "[1]"]
     assert (fields["huge"].number, fields["on"].number) == (None, None)
+
+
+async def test_nested_values_get_dotted_names_and_keep_their_digits(room: Room) -> None:
+    text = '{"a": {"b": 1.50, "c": {}}, "meters": [{"power": 1E3}], "list": [0.10, "x"], "id": 12345678901234567890}'
+    view = report_view(await send(room, text))
+    assert [(field.key, field.text, field.number) for field in view.fields] == [
+        ("a.b", "1.50", 1.5),
+        ("meters.0.power", "1E3", 1000),
+        ("list", '[0.10, "x"]', None),
+        ("id", "12345678901234567890", 12345678901234567890.0),
+    ]
+
+
+async def test_timestamps_are_marked_and_no_reading_is_omitted(room: Room) -> None:
+    view = report_view(await send(room, device_reports.shelly(0)))
+    assert view.omitted
+    assert view.fields[-1].key == "wifi.rssi"
+    times = [field.key for field in view.fields if field.is_time]
+    assert times == ["switch:0.aenergy.minute_ts", "sys.unixtime"]
+
+    values = {"ns": time.time_ns(), "iso": "2027-01-04T03:00:00Z", "bytes": 10**9, "mac": "10:20:3A:4B:5C:6D"}
+    view = report_view(await send(room, json.dumps(values)))
+    assert [field.key for field in view.fields if field.is_time] == ["ns", "iso"]
 
 
 async def test_other_messages_are_summarized(room: Room) -> None:

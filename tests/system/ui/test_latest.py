@@ -7,8 +7,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from playwright.async_api import Locator, Page, expect
+from playwright.async_api import Locator, Page, Route, expect
 
+from tests.support import device_reports
 from tests.support.builders import identity
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
@@ -19,6 +20,9 @@ from unibus import connect
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 MACHINES = ("db", "web-2", "web-10")
 HOSTILE = {"cpu": "<img src=x onerror=alert(1)>\u202e", "__proto__": 1, "Name": "x" * 5000, "disk": -1.7e308}
+FIND_CUT_READINGS = """() => [...document.querySelectorAll("th.key bdi:last-child, .number span")]
+    .filter((element) => element.scrollWidth > element.clientWidth)
+    .map((element) => element.textContent)"""
 
 
 def names(page: Page) -> Locator:
@@ -48,9 +52,11 @@ async def test_latest_view(node: RunningBus, open_page: OpenPage, tmp_path: Path
         await press(page, "Latest")
         await expect(page.get_by_role("button", name="Latest", exact=True)).to_be_focused()
         await expect(page.get_by_role("columnheader")).to_have_text(["Name", "Last message", "cpu", "disk"])
-        await expect(names(page)).to_have_text(["ada you", "web-10", "db", "web-2"])
+        await expect(names(page)).to_have_text(["web-10", "ada you", "db", "web-2"])
         await expect(row(page, "db").get_by_role("cell")).to_have_text([re.compile("now|ago"), "9", "0.3"])
-        await expect(row(page, "web-10")).to_contain_text("No message")
+        await expect(row(page, "web-10")).to_contain_text("Silent No message")
+        await expect(row(page, "ada")).not_to_contain_text("Silent")
+        await see(page, "1 of 3 silent for over 90 s")
 
         # Sorting and filtering work by keyboard, and rows do not move under the pointer.
         await press(page, "cpu")
@@ -106,7 +112,86 @@ async def test_latest_view(node: RunningBus, open_page: OpenPage, tmp_path: Path
     await press(page, "Last message", "Last message", "Last message")
     assert sorted(await page.locator("td.age").all_text_contents()) == sorted(ages)
     await node.launch()
-    await see(page, "3 members can send")
+    await see(page, "of 2 silent")
+
+
+async def test_silent_machines_come_first_and_the_others_stand_still(
+    node: RunningBus, open_page: OpenPage, tmp_path: Path
+) -> None:
+    async def add_seconds(route: Route) -> None:
+        """Let time pass on the interface's clock, with other ages for each member."""
+        update = await (await route.fetch()).json()
+        for report in update["reports"] if update else []:
+            report["at"] -= ages[report["handle"]]
+        await route.fulfill(body=json.dumps(update))
+
+    ages = {"ada": 4000, "db": 15, "web-2": 600, "web-10": 70}
+    await node.bootstrap(*MACHINES)
+    async with node.connect_as("ada") as ada:
+        room = await ada.create_room("fleet")
+        await room.send("Rebooting web-2")
+        for name in MACHINES:
+            await room.add(name)
+            async with node.connect_as(name) as machine:
+                await (await machine.room(room.id)).send({"cpu": 9})
+        page = await open_page(account_of("ada", node.url, tmp_path))
+        await page.route("**/latest?*", add_seconds)
+        await press(page, "Latest")
+        await page.get_by_label("Silent after").select_option("5 min")
+        await see(page, "1 of 3 silent for over 5 min")
+        await expect(names(page)).to_have_text(["web-2", "ada you", "db", "web-10"])
+        await expect(page.get_by_role("row").filter(has_text="Silent")).to_have_text([re.compile("^web-2")])
+
+        await page.reload()
+        await room.send({"cpu": 1})  # an owner who reports is a machine too
+        await see(page, "2 of 4 silent for over 5 min")
+        await expect(names(page)).to_have_text(["ada you", "web-2", "db", "web-10"])
+        await page.get_by_label("Silent after").select_option("1 day")
+        await see(page, "0 of 4 silent for over 1 day")
+        await page.unroute_all(behavior="ignoreErrors")
+
+
+async def test_real_devices_show_their_readings(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    columns = {
+        device_reports.tasmota: "Total Yesterday Today Period Power ApparentPower",
+        device_reports.telegraf: "usage_guest usage_idle usage_iowait usage_softirq usage_system usage_user",
+        device_reports.shelly: "apower voltage current total tC tF",
+        device_reports.zigbee2mqtt: "battery humidity linkquality pressure temperature voltage",
+    }
+    await node.bootstrap(*MACHINES)
+    async with AsyncExitStack() as stack:
+        ada = await stack.enter_async_context(node.connect_as("ada"))
+        room = await ada.create_room("fleet")
+        for name in MACHINES:
+            await room.add(name)
+        clients = [await stack.enter_async_context(node.connect_as(name)) for name in MACHINES]
+        db, web2, web10 = [await client.room(room.id) for client in clients]
+        page = await open_page(account_of("ada", node.url, tmp_path))
+        await page.set_viewport_size({"width": 1280, "height": 800})
+        await press(page, "Latest")
+
+        for build_report, expected in columns.items():
+            for step, machine in enumerate((db, web2, web10), 1):
+                await machine.send(build_report(step))
+            await expect(page.locator("th.key bdi:last-child")).to_have_text(expected.split())
+            for step, machine in enumerate((db, web2, web10), 5):
+                await machine.send(build_report(step))
+            await expect(page.locator(".sparkline")).to_have_count(3 * 6)
+            assert await page.evaluate(FIND_CUT_READINGS) == []
+            await check_variants(page, f"latest-{build_report.__name__}", "0 of 3 silent")
+
+        # A device of another kind has no columns, so its text starts with its readings.
+        await db.send(device_reports.tasmota(0))
+        await expect(row(page, "db").get_by_role("cell").nth(1)).to_have_text(re.compile(r"^Total: 412\.500 · "))
+
+        # Only a fraction loses digits.
+        numbers = "1234567.8912345 99.9999999999 0.000000123456 12345678901234567890 1.2345678e21 2.50"
+        shown = "1234567.891 99.999 0.000000123 12345678901234567890 1.234e21 2.50"
+        report = ", ".join(f'"n{index}": {number}' for index, number in enumerate(numbers.split()))
+        for machine in (db, web2, web10):
+            await machine.send(f"{{{report}}}")
+        await expect(row(page, "db").locator(".number")).to_have_text(shown.split())
+        await check_variants(page, "latest-digits", "0 of 3 silent")
 
 
 async def test_nothing_is_shown_as_empty_before_it_is_loaded(
@@ -144,12 +229,15 @@ async def test_demo_opens_its_fleet_on_the_latest_view(open_page: OpenPage, tmp_
     await expect(row(page, "web-3")).to_contain_text("1 min ago", timeout=120_000)
     long_line = re.compile(r"(\S+ ){17}")  # for the picture
     await expect(row(page, "db-1").locator("polyline").first).to_have_attribute("points", long_line, timeout=120_000)
-    await expect(names(page).nth(1)).to_have_text("web-3")
+    await expect(names(page).first).to_have_text("web-3")
     await expect(page.locator(".sparkline")).to_have_count(7 * 3)
-    await check_screen(page, "latest", "9 members can send", part="main")
+    await check_screen(page, "latest", "1 of 8 silent for over 30 s", part="main")
     await page.emulate_media(color_scheme="dark")
-    await check_screen(page, "latest-dark", "9 members can send")
+    await check_screen(page, "latest-dark", "1 of 8 silent")
     await page.set_viewport_size({"width": 390, "height": 800})
-    await check_screen(page, "latest-narrow-dark", "9 members can send")
+    await check_screen(page, "latest-narrow-dark", "1 of 8 silent")
+    await page.set_viewport_size({"width": 1180, "height": 548})
+    await visit(page, "Needs attention")
+    await see(page, "1 of 8 machines silent")
     demo.terminate()
     assert newcomer.finish(demo).status == 0

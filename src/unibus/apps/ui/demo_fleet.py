@@ -4,11 +4,9 @@ import asyncio
 import random
 from functools import partial
 
-from unibus import Profile, connect, retry_outages
-from unibus._machine.profile_files import ProfileFile
+from unibus import Alert, Profile, connect, retry_outages
 from unibus._util.tasks import BackgroundTasks
-from unibus.apps.pager.preferences.file import Preferences
-from unibus.apps.ui.demo import sample_profile
+from unibus.apps.ui.demo import BOT, SOURCES_ROOM, sample_profile
 from unibus.profiles import new_identity
 
 # By machine: its usual CPU load in percent, its free disk space in GB, and its release.
@@ -24,6 +22,7 @@ _MACHINES = {
 }
 _SILENT_MACHINE = "web-3"  # it reports only once
 _REPORT_INTERVAL = 3.0  # seconds
+_SILENCE_LIMIT = 30.0  # seconds, after which the Latest view marks that machine too
 _MAX_AGE = 6 * 3600  # seconds; a demo that is left running must not fill the disk
 
 
@@ -36,17 +35,20 @@ async def start_sample_fleet(admin: Profile, tasks: BackgroundTasks) -> str:
             machine = sample_profile(admin, name)
             await client.admin.add_user(name, new_identity(machine.identity).card())
             await room.add(name)
-    _mute_reports(admin, room.id)
     for name in _MACHINES:
         report = partial(_keep_reporting, sample_profile(admin, name), room.id)
         tasks.spawn(retry_outages(report), f"the sample machine {name}")
+    tasks.spawn(retry_outages(partial(_alert_of_silence, admin)), "the sample fleet's alert")
     return room.id
 
 
-def _mute_reports(admin: Profile, room_id: str) -> None:
-    preferences = Preferences()
-    preferences.notifications.set_level(room_id, "mentions")
-    preferences.save(ProfileFile.UI_PREFERENCES.beside(admin.state_path))
+async def _alert_of_silence(admin: Profile) -> None:
+    """Send the alert that examples/fleet/watch.py would send."""
+    await asyncio.sleep(_SILENCE_LIMIT)
+    title = f"1 of {len(_MACHINES)} machines silent"
+    async with connect(profile=sample_profile(admin, BOT), bot=True) as client:
+        room = await client.room(SOURCES_ROOM)
+        await room.send(Alert(_SILENT_MACHINE, title=title, priority=5, sequence_id="fleet-silent", status="firing"))
 
 
 async def _keep_reporting(machine: Profile, room_id: str) -> None:

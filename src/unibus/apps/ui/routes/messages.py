@@ -103,10 +103,12 @@ async def _list_latest(call: Call, params: _LatestCursor) -> LatestView | None:
         return None
     messages = latest.list_changed(params.after if params.load == latest.load_id else 0)
     behind_since = latest.behind_since
+    roles = call.room.members
     view = LatestView(
         load=latest.load_id,
         revision=latest.revision,
-        members=[handle for handle, role in call.room.members.items() if role != "reader"],
+        members=[handle for handle, role in roles.items() if role != "reader"],
+        owners=[handle for handle, role in roles.items() if role == "owner"],
         reports=[],
         as_of=behind_since or time.time(),
         behind=behind_since is not None,

@@ -1,11 +1,12 @@
-// A room's Latest view: a row for each member who can send, with the longest silence first.
+// A room's Latest view: a row for each member who can send, with the silent members first.
 import { useMemo, useState } from "preact/hooks";
-import { Empty, html, Icon, IconButton, Panel } from "../common/components.js";
+import { Empty, html, Icon, IconButton, Panel, Select } from "../common/components.js";
 import { capitalize, formatExactTime, plural } from "../common/format.js";
 import { RoomHeader } from "../rooms/header.js";
 import { RoomDetails } from "../rooms/room.js";
 import { listRows } from "./layout.js";
 import { useReports } from "./reports.js";
+import { isMachine, measureSilence, recallSilenceLimit, rememberSilenceLimit, SILENCE_LIMITS } from "./silence.js";
 import { LatestTable } from "./table.js";
 
 const LONGEST_SILENCE = { column: "age", descending: true };
@@ -20,11 +21,14 @@ function findProblem(state, reports) {
   return reports.isLoading ? "Loading the latest messages again" : "Waiting for the server";
 }
 
-function describeRows(rows, isHeld) {
-  const silent = rows.filter((row) => !row.report).length;
-  const parts = [`${plural(rows.length, "member")} can send`];
-  if (silent) parts.push(`${silent} without a message`);
-  return isHeld ? "Rows stay in place while you point at them" : parts.join(" · ");
+function Summary({ rows, asOf, limit, isHeld }) {
+  const machines = rows.filter(isMachine);
+  const silent = machines.filter((row) => measureSilence(row, asOf, limit));
+  return html`
+    <p class="summary">
+      <span class=${silent.length ? "bad" : ""}>${silent.length} of ${machines.length} silent for over ${SILENCE_LIMITS[limit]}</span>
+      ${isHeld && html`<small>Rows stay in place while you point at them</small>`}
+    </p>`;
 }
 
 function Overview({ state, room }) {
@@ -32,6 +36,11 @@ function Overview({ state, room }) {
   const [filter, setFilter] = useState("");
   const [sort, setSort] = useState(LONGEST_SILENCE);
   const [isHeld, setHeld] = useState(false);
+  const [limit, setLimit] = useState(() => recallSilenceLimit(room.id));
+  function chooseLimit(event) {
+    rememberSilenceLimit(room.id, event.target.value);
+    setLimit(Number(event.target.value));
+  }
   // The page's state changes several times a second in a busy room, and must not redraw the table.
   const rows = useMemo(() => reports.members && listRows(reports), [reports.members, room.deleted.length]);
   if (!rows && reports.error)
@@ -47,7 +56,8 @@ function Overview({ state, room }) {
       <div class="latest-tools">
         <input type="search" aria-label="Filter by name" placeholder="Filter by name" autocomplete="off" autocapitalize="none"
           spellcheck=${false} value=${filter} onInput=${(event) => setFilter(event.target.value)} />
-        ${!problem && html`<small>${describeRows(rows, isHeld)}</small>`}
+        <${Select} label="Silent after" options=${SILENCE_LIMITS} initial=${limit} onChange=${chooseLimit} />
+        ${!problem && html`<${Summary} rows=${rows} asOf=${reports.asOf} limit=${limit} isHeld=${isHeld} />`}
         ${
           problem &&
           html`
@@ -56,8 +66,8 @@ function Overview({ state, room }) {
           </p>`
         }
       </div>
-      <${LatestTable} rows=${rows} filter=${filter.trim().toLowerCase()} asOf=${reports.asOf} me=${state.me.handle}
-        sort=${sort} onSort=${setSort} isHeld=${isHeld} onHold=${setHeld} />
+      <${LatestTable} rows=${rows} filter=${filter.trim().toLowerCase()} asOf=${reports.asOf} limit=${limit}
+        me=${state.me.handle} sort=${sort} onSort=${setSort} isHeld=${isHeld} onHold=${setHeld} />
     </div>`;
 }
 
@@ -69,7 +79,7 @@ export function Latest({ state, room, topic, onView }) {
         <${RoomHeader} room=${room} topic=${topic} view="Latest" onView=${onView}>
           <${IconButton} icon="users" label="Room details" aria-expanded=${hasDetails} onClick=${() => setDetails(!hasDetails)} />
         <//>
-        <${Overview} state=${state} room=${room} />
+        <${Overview} key=${room.id} state=${state} room=${room} />
       </div>
       ${
         hasDetails &&

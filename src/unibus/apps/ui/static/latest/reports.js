@@ -11,7 +11,7 @@ const MAX_SAMPLES = 30;
 
 /** Keep only what a sparkline needs, and what identifies a deleted message. */
 function toSample({ id, sender, fields }) {
-  const numeric = fields.filter((field) => field.number !== null);
+  const numeric = fields.filter((field) => field.number !== null && !field.is_time);
   return { id, sender, numbers: new Map(numeric.map((field) => [field.key, field.number])) };
 }
 
@@ -27,6 +27,7 @@ class Reports {
   /** @type {?Error} */
   error = null;
 
+  #owners = new Set();
   #reports = new Map();
   #samples = new Map();
   #cursor = {};
@@ -37,9 +38,9 @@ class Reports {
     return !this.error && Math.abs(Date.now() - this.#receivedAt) < MAX_AGE_MS;
   }
 
-  /** Return a member's `report`, if there is one, and the `samples` of their messages, oldest first. */
+  /** Return a member's `report`, if there is one, the `samples` of their messages, oldest first, and `isOwner`. */
   get(handle) {
-    return { report: this.#reports.get(handle), samples: this.#samples.get(handle) };
+    return { report: this.#reports.get(handle), samples: this.#samples.get(handle), isOwner: this.#owners.has(handle) };
   }
 
   /** Forget the content of deleted messages. Their time stays, since it still shows when the sender was last heard. */
@@ -47,7 +48,7 @@ class Reports {
     if (!room.deleted.length) return;
     for (const [handle, report] of this.#reports) {
       if (!report.deleted && isDeletedIn(room, report))
-        this.#reports.set(handle, { ...report, deleted: true, summary: "", fields: [], omitted: 0 });
+        this.#reports.set(handle, { ...report, deleted: true, is_object: false, summary: "", fields: [], omitted: 0 });
     }
     for (const [handle, samples] of this.#samples) {
       const remaining = samples.filter((sample) => !isDeletedIn(room, sample));
@@ -76,7 +77,7 @@ class Reports {
     }
   }
 
-  #apply({ load, revision, members, reports, as_of, behind }) {
+  #apply({ load, revision, members, owners, reports, as_of, behind }) {
     if (load !== this.#cursor.load) this.#reports.clear();
     for (const report of reports) {
       this.#reports.set(report.handle, report);
@@ -85,6 +86,7 @@ class Reports {
       this.#samples.set(report.handle, [...samples, toSample(report)].slice(-MAX_SAMPLES));
     }
     this.members = members;
+    this.#owners = new Set(owners);
     this.asOf = as_of;
     this.isBehind = behind;
     this.#cursor = { load, after: revision };

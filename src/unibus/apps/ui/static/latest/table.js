@@ -3,10 +3,11 @@ import { useMemo, useRef } from "preact/hooks";
 import { html, Icon, memo } from "../common/components.js";
 import { formatExactTime } from "../common/format.js";
 import { RevokedDevice, useRevokedDevice } from "../devices/notices.js";
-import { arrange, describeRest, findField, formatAge } from "./layout.js";
+import { abbreviateKey, describeRest, findField, formatValue, splitKey } from "./fields.js";
+import { arrange, formatAge } from "./layout.js";
+import { measureSilence } from "./silence.js";
 
 const SPARKLINE = { width: 72, height: 16 };
-const MAX_NUMBER_CHARS = 10;
 
 function Sparkline({ values }) {
   const { width, height } = SPARKLINE;
@@ -21,23 +22,17 @@ function Sparkline({ values }) {
   </svg>`;
 }
 
-/** Round a fraction such as 0.30000000000000004. The cell's tooltip has all digits. */
-function formatNumber({ text, number }) {
-  if (text.length <= MAX_NUMBER_CHARS || Number.isSafeInteger(number)) return text;
-  return `${Number(number.toPrecision(6))}`;
-}
-
-function Cell({ name, field, samples }) {
+function Cell({ label, field, samples }) {
   if (!field) return html`<td />`;
-  if (field.number === null) return html`<td data-label=${name} title=${field.text}><bdi>${field.text}</bdi></td>`;
-  const values = samples.map((sample) => sample.numbers.get(name)).filter((value) => value !== undefined);
+  if (field.number === null) return html`<td data-label=${label} title=${field.text}><bdi>${field.text}</bdi></td>`;
+  const values = samples.map((sample) => sample.numbers.get(field.key)).filter((value) => value !== undefined);
   return html`
-    <td data-label=${name} title=${field.text}>
-      <div class="number"><span>${formatNumber(field)}</span>${values.length > 1 && html`<${Sparkline} values=${values} />`}</div>
+    <td data-label=${label} title=${field.text}>
+      <div class="number"><span>${formatValue(field)}</span>${values.length > 1 && html`<${Sparkline} values=${values} />`}</div>
     </td>`;
 }
 
-function Content({ report, samples, columns, hasRest }) {
+const Content = memo(({ report, samples, columns, hasRest }) => {
   const span = columns.length + Number(hasRest);
   if (!report) return html`<td class="text" colspan=${span} />`;
   if (report.deleted) return html`<td class="text muted" colspan=${span}><em>Deleted</em></td>`;
@@ -46,19 +41,21 @@ function Content({ report, samples, columns, hasRest }) {
     html`<td class="text" colspan=${colspan} title=${rest}>${rest && html`<bdi>${rest}</bdi>`}</td>`;
   if (!columns.some((key) => findField(report, key))) return toText(span);
   return html`
-    ${columns.map((key) => html`<${Cell} name=${key} field=${findField(report, key)} samples=${samples} />`)}
+    ${columns.map((key) => html`<${Cell} label=${abbreviateKey(key, columns)} field=${findField(report, key)} samples=${samples} />`)}
     ${hasRest && toText(1)}`;
-}
+});
 
-const Row = memo(({ handle, report, samples, age, isMe, columns, hasRest }) => {
+const Row = memo(({ handle, report, samples, age, isSilent, isMe, columns, hasRest }) => {
   const revokedDevice = useRevokedDevice(report?.device);
   return html`
-    <tr>
+    <tr class=${isSilent ? "silent bad" : ""}>
       <th scope="row" title=${handle}>
         ${handle}${isMe && html` <small>you</small>`}
         ${revokedDevice && html`<${RevokedDevice} name=${revokedDevice} />`}
       </th>
-      <td class="age ${age === "just now" || isMe ? "muted" : ""}" title=${report && formatExactTime(report.at)}>${age}</td>
+      <td class="age" title=${report && formatExactTime(report.at)}>
+        ${isSilent && html`<strong><${Icon} icon="cloud-off" />Silent</strong> `}${age}
+      </td>
       <${Content} report=${report} samples=${samples} columns=${columns} hasRest=${hasRest} />
     </tr>`;
 });
@@ -67,10 +64,11 @@ function Heading({ label, column, name, sort, onSort }) {
   const isSorted = sort.column === column && sort.key === name;
   const direction = sort.descending ? "descending" : "ascending";
   const descending = isSorted ? !sort.descending : column === "age" || column === "field";
+  const lines = splitKey(label);
   return html`
     <th scope="col" class=${column === "field" ? "key" : ""} aria-sort=${isSorted ? direction : null}>
-      <button title=${label} onClick=${() => onSort({ column, key: name, descending })}>
-        <bdi>${label}</bdi><${Icon} icon="arrow-down" />
+      <button title=${label} aria-label=${label} onClick=${() => onSort({ column, key: name, descending })}>
+        <span>${lines.group && html`<bdi class="group">${lines.group}</bdi>`}<bdi>${lines.name}</bdi></span><${Icon} icon="arrow-down" />
       </button>
     </th>`;
 }
@@ -82,17 +80,19 @@ function useHeld(value, isHeld, version) {
   return held.current.value;
 }
 
-/** While `isHeld`, the cells change but nothing moves, until the user sorts or changes the `filter`. */
-export const LatestTable = memo(({ rows, filter, asOf, me, sort, onSort, isHeld, onHold }) => {
-  const layout = arrange(rows, filter, sort, asOf);
-  const { keys, hasRest, handles } = useHeld(layout, isHeld, JSON.stringify([sort, filter]));
+/** While `isHeld`, the cells change but nothing moves, until the user sorts, or changes the `filter` or the `limit`. */
+export const LatestTable = memo(({ rows, filter, asOf, limit, me, sort, onSort, isHeld, onHold }) => {
+  const layout = arrange(rows, filter, sort, { asOf, limit });
+  const { keys, hasRest, handles } = useHeld(layout, isHeld, JSON.stringify([sort, filter, limit]));
   const columns = useMemo(() => keys, [JSON.stringify(keys)]); // a new array would redraw every row
   const byHandle = new Map(rows.map((row) => [row.handle, row]));
   function toRow(handle) {
     const row = byHandle.get(handle);
     const absence = row ? "No message" : "Cannot send";
     const age = row?.report ? formatAge(asOf - row.report.at) : absence;
-    return html`<${Row} key=${handle} handle=${handle} ...${row} age=${age} isMe=${handle === me} columns=${columns} hasRest=${hasRest} />`;
+    const isSilent = Boolean(row && measureSilence(row, asOf, limit));
+    return html`<${Row} key=${handle} handle=${handle} ...${row} age=${age} isSilent=${isSilent}
+      isMe=${handle === me} columns=${columns} hasRest=${hasRest} />`;
   }
   const sorting = { sort, onSort };
   return html`

@@ -2,6 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { fetchApi, paired, readEvents, setToken, sleep } from "../common/api.js";
 import { unlockStash } from "../common/stash.js";
+import { rememberSilenceLimit } from "../latest/silence.js";
 import { followPaired } from "../phone/session.js";
 import { rememberView } from "../rooms/screen.js";
 import { followShared } from "./tabs.js";
@@ -12,13 +13,19 @@ const encoder = new TextEncoder();
 
 class ImpostorError extends Error {}
 
+/** Show the demo's silent machine without a long wait. */
+function prepareDemoFleet(roomId) {
+  rememberView(roomId, "Latest");
+  rememberSilenceLimit(roomId, 30);
+}
+
 /** Move the link's token to localStorage, which, unlike a cookie, is private to this port. */
 function takeLinkToken() {
   const fields = new URLSearchParams(location.hash.slice(1));
   const token = fields.get("token");
   if (token) {
     localStorage.setItem("token", token);
-    if (fields.has("latest")) rememberView(fields.get("latest"), "Latest"); // the demo's fleet
+    if (fields.has("latest")) prepareDemoFleet(fields.get("latest"));
     history.replaceState(null, "", fields.has("route") ? `/#${fields.get("route")}` : "/");
   }
   return token;

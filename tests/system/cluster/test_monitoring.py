@@ -8,7 +8,6 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import aiohttp
@@ -17,7 +16,7 @@ import pytest
 from tests.support.cli import CliUser
 from tests.support.cluster import TIMEOUT, Cluster
 from tests.support.paths import ROOT
-from unibus.deploy.ports import free_ports
+from tests.support.prometheus import run_prometheus
 
 MONITORING = ROOT / "deploy" / "monitoring"
 RULES = (MONITORING / "alerts.yml").read_text()
@@ -41,23 +40,6 @@ def write_config(cluster: Cluster) -> Path:
         text = text.replace(f"{node.name}.example:8470", node.url.removeprefix("https://"))
     path.write_text(text)
     return path
-
-
-@contextlib.asynccontextmanager
-async def run_prometheus(config: Path) -> AsyncIterator[aiohttp.ClientSession]:
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    process = await asyncio.create_subprocess_exec(
-        "prometheus",
-        f"--config.file={config}",
-        f"--storage.tsdb.path={config.parent / 'data'}",
-        f"--web.listen-address={address}",
-    )
-    try:
-        async with aiohttp.ClientSession(f"http://{address}", raise_for_status=True) as session:
-            yield session
-    finally:
-        process.kill()
-        await process.wait()
 
 
 async def wait_for_value(prometheus: aiohttp.ClientSession, query: str) -> None:

@@ -1,0 +1,90 @@
+"""Keep one urgent alert open while machines are silent. Every user with the role "member" counts as a machine."""
+
+import argparse
+import asyncio
+import sys
+from collections import deque
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from itertools import count
+
+import unibus
+
+SILENT_POLLS = 3  # a machine is silent after this many polls without a new message
+OVERDUE_POLLS = 10  # this program's own check pages after this many intervals without a ping
+REPEAT_POLLS = 60  # an open alert is repeated, so that it outlasts the room's retention
+# A part with a new time pages again. With a fixed time, neither a restart nor an expired report changes a part.
+PART_TIME = datetime.fromtimestamp(0, UTC)
+
+Poll = dict[str, str | None]  # the id of each machine's latest message, if it has one
+
+
+async def poll(fleet: unibus.Room) -> Poll:
+    ids = {handle: message.id for handle, message in (await fleet.latest()).items()}
+    return {handle: ids.get(handle) for handle, role in fleet.members.items() if role == "member"}
+
+
+def find_silent(polls: deque[Poll]) -> list[str]:
+    """Return the machines without a new message since the first poll. Comparing ids trusts no machine's clock."""
+    first = polls[0]
+    silent = []
+    for machine in polls[-1].keys() & first.keys():  # a new machine gets time for its first report
+        ids = {later.get(machine) for later in polls}
+        if ids <= {first[machine], None}:  # a message that has expired is not a new message
+            silent.append(machine)
+    return sorted(silent)
+
+
+def build_alert(room: str, silent: list[str], total: int) -> unibus.Alert:
+    series = f"{room}-silent"
+    if not silent:
+        return unibus.Alert(f"No machine in {room} is silent.", sequence_id=series, status="resolved")
+    return unibus.Alert(
+        ", ".join(silent),
+        title=f"{len(silent)} of {total} machines silent in {room}",
+        priority=5,
+        sequence_id=series,
+        status="firing",
+        parts=[(machine, PART_TIME) for machine in silent],  # only a further machine pages again
+    )
+
+
+async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
+    """Poll until the bus fails. The next call starts afresh, because no machine could report during the outage."""
+    ping = unibus.Alert(
+        "Watching.", sequence_id=f"{fleet_name}-watcher", status="resolved", expect=OVERDUE_POLLS * interval
+    )
+    polls: deque[Poll] = deque(maxlen=SILENT_POLLS + 1)
+    announced = None
+    async with unibus.connect(bot=True, timeout=interval) as client:  # so that a longer outage raises an error
+        fleet = await client.room(fleet_name)
+        alerts = await client.room(alerts_name)
+        for number in count():
+            polls.append(await poll(fleet))
+            if len(polls) == polls.maxlen:
+                silent = find_silent(polls)
+                if silent != announced or (silent and number % REPEAT_POLLS == 0):
+                    await alerts.send(build_alert(fleet_name, silent, len(polls[-1])))
+                    announced = silent
+                await alerts.send(ping)  # last, so that a program that keeps starting afresh becomes overdue
+            await asyncio.sleep(interval)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--room", default="fleet", help="the room of the reports (default: %(default)s)")
+    parser.add_argument("--alerts", default="alerts", help="the room for the alert (default: %(default)s)")
+    parser.add_argument("--interval", type=int, default=60, help="seconds between a machine's reports (default: 60)")
+    options = parser.parse_args()
+    if options.interval < 1:
+        parser.error("--interval must be at least 1")
+    try:
+        with suppress(KeyboardInterrupt):
+            asyncio.run(unibus.retry_outages(partial(watch, options.room, options.alerts, options.interval)))
+    except unibus.UnibusError as error:
+        sys.exit(f"cannot watch {options.room}: {error}")
+
+
+if __name__ == "__main__":
+    main()

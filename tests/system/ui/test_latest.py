@@ -148,6 +148,8 @@ async def test_silent_machines_come_first_and_the_others_stand_still(
         await expect(names(page)).to_have_text(["ada you", "web-2", "db", "web-10"])
         await page.get_by_label("Silent after").select_option("1 day")
         await see(page, "0 of 4 silent for over 1 day")
+        await page.get_by_role("button", name="Notifications: every message").click()
+        await see(page, "do not notify while over ten have arrived here in the last hour")
         await page.unroute_all(behavior="ignoreErrors")
 
 

@@ -100,13 +100,14 @@ export const Table = ({ label, columns, children }) => html`
   </div>`;
 
 /** A drop-down list. `options` maps values to labels. */
-export const Select = ({ label, options, initial, ...props }) => html`
+export const Select = ({ label, hint, options, initial, ...props }) => html`
   <label>${label}
     <select ...${props}>
       ${Object.entries(options).map(
         ([value, text]) => html`<option value=${value} selected=${value === `${initial}`}>${text}</option>`,
       )}
     </select>
+    ${hint && html`<small>${hint}</small>`}
   </label>`;
 
 export const Field = ({ label, hint, ...props }) =>

@@ -29,8 +29,7 @@ function Level({ room }) {
   const [level, setLevel] = useState(room.level);
   return html`
     <${Select} label="Notify me of" name="level" options=${LEVELS} initial=${level}
-      onChange=${(event) => setLevel(event.target.value)} />
-    ${level === "all" && html`<small>${REPORT_RULE}</small>`}
+      hint=${level === "all" && REPORT_RULE} onChange=${(event) => setLevel(event.target.value)} />
     ${
       level === "backup" &&
       html`<${Field} label="After minutes" name="minutes" type="number" min="1" max="1440" required

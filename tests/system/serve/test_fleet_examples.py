@@ -19,7 +19,7 @@ from unibus.deploy.ports import free_ports
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 async def test_each_failure_pages_once(tmp_path: Path) -> None:
-    async with run_fleet(tmp_path, size=6, interval=3) as fleet:
+    async with run_fleet(tmp_path, size=6, interval=5) as fleet:
         await walk_through(fleet)
 
 

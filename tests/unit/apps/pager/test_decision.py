@@ -17,7 +17,7 @@ MENTION = do("say", "bob", "@me look")
 MOTION = do("say", "nas", "at the door", headers={"title": "Motion"}, source="camera")
 BACKUP = do("say", "nas", "3 GiB", headers={"title": "Backup done"})
 REPORT = do("say", "nas", '{"cpu": 12, "load": NaN}')
-FLOOD = [REPORT] * 120
+FLOOD: list[Callable[[Simulation], None]] = [REPORT] * 120
 
 
 class Rule(NamedTuple):
@@ -79,7 +79,7 @@ REPORTS = {
         {0: ["4 reports in ops"], 1: ["8 reports in ops"]},
     ),
     "reading does not restart the count of reports": Rule(
-        {0: [REPORT]} | {minute: [do("read"), REPORT] for minute in range(1, 15)},
+        {minute: [do("read"), REPORT] if minute else [REPORT] for minute in range(15)},
         {minute: ["nas in ops"] for minute in range(10)},
     ),
     "reports notify again once the hour has only ten, and the muted ones never do": Rule(

@@ -25,20 +25,28 @@ async def call_handler(call: Callable[[], Awaitable[T]], timeout: float | None) 
 
     Raises:
         JobError: The handler took longer than `timeout` seconds.
-        asyncio.CancelledError: The caller was cancelled, and the handler has ended without a result.
+        asyncio.CancelledError: The caller was cancelled, and the handler has ended without a result. If the
+            handler returns just before the cancellation, its result is returned, and the caller's next call raises.
         Exception: The handler failed.
     """
+    if _is_cancelling():  # the caller was cancelled just as its previous handler returned
+        raise asyncio.CancelledError
     task = asyncio.create_task(_call_with_timeout(call, timeout), name="handler")
     try:
         return await task
     except (Exception, asyncio.CancelledError) as error:
         if not task.cancelled() and task.exception() is None:  # the handler finished just before the cancellation
             return task.result()
-        if (caller := asyncio.current_task()) is not None and caller.cancelling():
+        if _is_cancelling():
             raise asyncio.CancelledError from error
         if task.cancelled():
             raise HandlerAbortedError(describe_error(error)) from error
         raise
+
+
+def _is_cancelling() -> bool:
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
 
 
 async def _call_with_timeout(call: Callable[[], Awaitable[T]], timeout: float | None) -> T:

@@ -159,6 +159,36 @@ def test_blocking_worker(room: sync.Room) -> None:
     worker.result()
 
 
+def test_job_that_waits_for_a_thread_keeps_its_timeout_and_attempts(
+    room: sync.Room, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue = room.queue("q")
+    calls: list[str] = []
+    stop = threading.Event()
+    release = {"first": threading.Event(), "second": threading.Event()}
+
+    def handle(message: sync.Message) -> None:
+        calls.append(message.text)
+        assert release[message.text].wait(TIMEOUT)
+
+    first, second = queue.enqueue("first"), queue.enqueue("second")
+    with ThreadPoolExecutor() as threads:
+        worker = threads.submit(queue.work, handle, attempts=1, handler_timeout=0.2, stop=stop)
+        try:
+            wait_until(lambda: queue.job(second).state != "waiting", "the second job's claim", TIMEOUT)
+            time.sleep(0.6)  # three timeouts
+            assert (queue.job(first).state, queue.job(second).state, calls) == ("failed", "running", ["first"])
+            release["first"].set()
+            wait_until(lambda: queue.job(second).state == "failed", "the second job's own timeout", TIMEOUT)
+        finally:
+            stop.set()
+            for event in release.values():
+                event.set()
+    worker.result()
+    assert calls == ["first", "second"]
+    assert "waits for a thread" in caplog.text
+
+
 @pytest.mark.parametrize("queue", [None, "q"])
 def test_bot_commands(bus: TemporaryBus, room: sync.Room, handle: str, queue: str | None) -> None:
     handler = Handler()

@@ -1,8 +1,8 @@
 """Calls the handlers of bots and queues, so that whatever a handler raises fails only that call."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TypeVar
 
@@ -94,3 +94,19 @@ def extend_timeout(seconds: float) -> None:
     if deadline is not None:
         with suppress(RuntimeError):  # the handler has ended, and the caller is a task that it started
             limit.reschedule(deadline + seconds)
+
+
+@contextmanager
+def pause_timeout() -> Iterator[None]:
+    """Stop the timeout of the running handler for the duration of the block."""
+    limit = _limit.get()
+    if limit is None or (deadline := limit.when()) is None:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    remaining = deadline - loop.time()
+    limit.reschedule(None)
+    try:
+        yield
+    finally:
+        limit.reschedule(loop.time() + remaining)

@@ -555,12 +555,17 @@ async def test_worker_survives_an_outage_and_a_restored_disk_snapshot(tmp_path: 
                 for number in range(5):
                     await room.send(f"lost {number}")
                 await wait_for_jobs(room.queue("q"))
+                lost = await room.queue("q").enqueue("followed")
+                await wait_for_state(room.queue("q"), lost, "done")
                 await asyncio.to_thread(bus.stop)
+                lookup = asyncio.create_task(room.queue("q").job(lost))
                 shutil.rmtree(data)
                 snapshot.rename(data)
                 await asyncio.to_thread(bus.start)
                 await room.send("new")
                 await handler.wait_for("new")
+                with pytest.raises(NotFoundError):
+                    await lookup
 
 
 @pytest.mark.parametrize("lease", [3, pytest.param(10, marks=pytest.mark.slow)])
@@ -700,6 +705,24 @@ async def test_ids_that_name_no_job(open_as: Open, monkeypatch: pytest.MonkeyPat
     clock.offset = 0
     with pytest.raises(NotFoundError, match="retention"):
         await wait_for_state(queue, expiring, "done")
+
+
+async def test_lookup_omits_the_reply_of_a_revoked_device(
+    bus: TemporaryBus, open_as: Open, handle: str, tmp_path: Path
+) -> None:
+    async def handler(_message: Message) -> str:
+        return "forged"
+
+    queue = (await open_as("alice")).queue("q", workers=[handle])
+    job_id = await queue.enqueue("job")
+    async with stolen_device(bus, await open_as(handle), handle, tmp_path) as thief, working(thief.queue("q"), handler):
+        assert (await wait_for_state(queue, job_id, "done")).reply is not None
+
+    async def has_no_reply() -> bool:
+        job = await queue.job(job_id)
+        return (job.state, job.reply) == ("done", None)
+
+    await eventually(has_no_reply)
 
 
 @pytest.mark.parametrize("count", [400, pytest.param(10_000, marks=[pytest.mark.slow, pytest.mark.timeout(600)])])

@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from copy import deepcopy
 from datetime import UTC, datetime
 from functools import partial
@@ -26,7 +26,7 @@ from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
 from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, is_for_queue, parse_start
 from unibus.client.outages import retry_outages
-from unibus.errors import ForbiddenError, InvalidInputError, JobError
+from unibus.errors import BusRestoredError, ForbiddenError, InvalidInputError, JobError
 from unibus.model.names import HANDLE
 
 MIN_LEASE = 1.0  # seconds
@@ -239,8 +239,11 @@ class Queue:
         Raises:
             NotFoundError: The id is malformed, unknown or another queue's, or the job was cancelled, purged or removed
                 by retention. Or the queue has had workers, but none of them is in `workers`.
+            UnavailableError: The room could not be read in time, as during an outage.
         """
         receipt = parse_job_id(job_id)
+        with suppress(BusRestoredError):  # a restore ends the shared reader, and the next one loads the restored state
+            return await self._share_reader().look_up(receipt)
         return await self._share_reader().look_up(receipt)
 
     def _share_reader(self) -> ResultReader:

@@ -17,7 +17,7 @@ async def test_cancelled_caller_keeps_the_result_but_calls_no_further_handler() 
 
     async def dispatch() -> None:
         for name in ("first", "second"):
-            results.append(await call_handler(partial(handle, name), None))  # noqa: PERF401 - the loop is interrupted
+            results.append(await call_handler(partial(handle, name), None))
 
     caller = asyncio.create_task(dispatch())
     with pytest.raises(asyncio.CancelledError):

@@ -251,7 +251,7 @@ class ResultReader:
         if state is None:
             if queue.strangers:
                 raise queue.not_found()
-            log.warning("no worker has worked on queue %s in %s yet: waiting for one", queue.name, room)
+            log.warning("no worker has worked on queue %s in %s yet: its jobs wait for one", queue.name, room)
             state = QueueState(Snapshot(through=(now.sequence, now.offset)), 0)
         self._state = state
         self._loaded.set()

@@ -1,8 +1,8 @@
 """Calls the handlers of bots and queues, so that whatever a handler raises fails only that call."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TypeVar
 
@@ -25,20 +25,28 @@ async def call_handler(call: Callable[[], Awaitable[T]], timeout: float | None) 
 
     Raises:
         JobError: The handler took longer than `timeout` seconds.
-        asyncio.CancelledError: The caller was cancelled, and the handler has ended without a result.
+        asyncio.CancelledError: The caller was cancelled, and the handler has ended without a result. If the
+            handler returns just before the cancellation, its result is returned, and the caller's next call raises.
         Exception: The handler failed.
     """
+    if _is_cancelling():  # the caller was cancelled just as its previous handler returned
+        raise asyncio.CancelledError
     task = asyncio.create_task(_call_with_timeout(call, timeout), name="handler")
     try:
         return await task
     except (Exception, asyncio.CancelledError) as error:
         if not task.cancelled() and task.exception() is None:  # the handler finished just before the cancellation
             return task.result()
-        if (caller := asyncio.current_task()) is not None and caller.cancelling():
+        if _is_cancelling():
             raise asyncio.CancelledError from error
         if task.cancelled():
             raise HandlerAbortedError(describe_error(error)) from error
         raise
+
+
+def _is_cancelling() -> bool:
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
 
 
 async def _call_with_timeout(call: Callable[[], Awaitable[T]], timeout: float | None) -> T:
@@ -86,3 +94,19 @@ def extend_timeout(seconds: float) -> None:
     if deadline is not None:
         with suppress(RuntimeError):  # the handler has ended, and the caller is a task that it started
             limit.reschedule(deadline + seconds)
+
+
+@contextmanager
+def pause_timeout() -> Iterator[None]:
+    """Stop the timeout of the running handler for the duration of the block."""
+    limit = _limit.get()
+    if limit is None or (deadline := limit.when()) is None:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    remaining = deadline - loop.time()
+    limit.reschedule(None)
+    try:
+        yield
+    finally:
+        limit.reschedule(loop.time() + remaining)

@@ -8,7 +8,7 @@ import asyncio
 import os
 import sys
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -30,6 +30,7 @@ from unibus._machine.backup_status import BackupStatus
 from unibus._machine.omitted_rooms import OmittedRooms
 from unibus._machine.server_layout import ServerLayout
 from unibus.client._config.identity_file import save_identity
+from unibus.deploy.ports import free_ports
 from unibus.errors import UnibusError
 from unibus.server.broker.stream.disk import disk_usage
 
@@ -48,8 +49,9 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     directory = testbed.directory / "backup"
     old = build_release(REFERENCE_RELEASE)
     await build_store(Node(directory, str(old / "python")), store, due_in=EXPIRES_IN)
-    old_command, old_night = await _measure_release(directory, old, None)
-    command, night = await _measure_release(directory, Path(sys.executable).parent, store // 2)
+    ports = free_ports(2)
+    old_command, old_night = await _measure_release(directory, ports, old, None)
+    command, night = await _measure_release(directory, ports, Path(sys.executable).parent, store // 2)
 
     label = f"beside {store:,} MB"
     yield Case(
@@ -71,9 +73,11 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     )
 
 
-async def _measure_release(directory: Path, bin_dir: Path, backup_megabytes: int | None) -> tuple[Cost, Cost]:
+async def _measure_release(
+    directory: Path, ports: Sequence[int], bin_dir: Path, backup_megabytes: int | None
+) -> tuple[Cost, Cost]:
     """Measure `unibus backup` and a night. `backup_megabytes` limits the night's directory."""
-    node = Node(directory, str(bin_dir / "python"))
+    node = Node(directory, str(bin_dir / "python"), ports)
     owner = CliUser(directory / "home", node.url, program=bin_dir / "unibus")
     owner.environment |= {"UNIBUS_DATA_DIR": str(node.data), "TMPDIR": str(directory)}
     root = ServerLayout.load(owner.environment).root
@@ -85,7 +89,6 @@ async def _measure_release(directory: Path, bin_dir: Path, backup_megabytes: int
             save_identity(OWNER, owner.identity)
             await asyncio.to_thread(owner.run_ok, "profile", "save", "owner")
             await asyncio.to_thread(owner.run, "recovery", "new", "--file=recovery-code")
-        await asyncio.to_thread(owner.run_ok, "profile", "save", "owner", "--force")  # with this node's port
         with TemporaryDirectory(dir=directory) as output:
             command = await _measure(node, owner, "backup", f"{output}/bus.backup")
         with TemporaryDirectory(dir=directory) as output:

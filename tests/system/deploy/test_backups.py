@@ -92,3 +92,8 @@ def test_small_disk_failures_and_the_first_release(server: Server) -> None:
 
     server.as_alice(NIGHT)
     assert (len(list_files()), len(list_files("services")), status(server)["backup"]["state"]) == (4, 3, "scheduled")
+
+    omitted = {"version": 1, "bus": "", "names": {"id": "fleet"}, "new_names": [], "new_since": 0}
+    server.as_alice(f"echo '{json.dumps(omitted)}' >{RELEASES}/omitted-rooms.json")
+    assert "waiting jobs and open alerts of fleet" in server.as_alice("unibus service status 2>&1")
+    server.as_alice(f"{NIGHT} && [ ! -e {RELEASES}/omitted-rooms.json ]")

@@ -143,6 +143,8 @@ async def test_commands_check_their_disks_first(small_disk: Path, key: Path, tmp
         assert f"needs at least 6 MiB on the disk of {small_disk}, which has 4 MiB" in error
         assert "set $TMPDIR" in await asyncio.to_thread(ada.run_error, "backup", "bus.age", encrypt)
         assert bus.node.state.data_dir.last_backup() == 0
+        leave_free(small_disk, 7 * MIB)  # more than the estimate, but less than the file
+        assert "needs at least 8" in await asyncio.to_thread(ada.run_error, "backup", "bus.age", encrypt)
         leave_free(small_disk, 10 * MIB)
         error = await asyncio.to_thread(ada.run_error, "backup", str(small_disk / "bus.age"), encrypt)
         assert "needs at least 12" in error

@@ -41,7 +41,7 @@ class BusBackup:
         connect: Connects as an admin or a backup user.
         progress: Called with each stage's progress.
         allow_message_loss: Whether to take the backup even if the node has lost messages.
-        checks_space: Whether to estimate the file's size first, and refuse a disk that is too small.
+        checks_space: Whether to refuse a disk that is too small, by an estimate first, and then by the exact size.
         omitted: The ids of short-lived rooms whose messages to leave out. Lost messages are then never allowed.
     """
 
@@ -71,6 +71,15 @@ class BusBackup:
     async def _download(self, file: Path, destination: Path, scratch: Path | None) -> SavedBackup:
         """Download the plaintext to `file`. `destination` is the result's directory, and `scratch` the plaintext's."""
         omitted: dict[str, str] = {}
+        needs_check = self.checks_space
+
+        def progress(stage: str, done: int, total: int | None) -> None:
+            nonlocal needs_check
+            if stage == "downloading" and total and needs_check:
+                needs_check = False
+                # One copy only: if the node shares the disk, the encrypted file takes the place of the node's snapshot.
+                _require_space(total, destination, scratch, shared_copies=1)
+            self.progress(stage, done, total)
 
         async def check(download: Path) -> None:
             omitted.update(await self._check(download))
@@ -78,12 +87,12 @@ class BusBackup:
         async with self.connect() as client:
             self.progress("waiting for the node", 0, None)
             if self.checks_space:
-                _require_space(await _estimate_size(client), destination, scratch)
+                _require_space(await _estimate_size(client), destination, scratch, shared_copies=2)
             if self.omitted:
-                size = await fetch_partial_backup(client.admin, file, self.omitted, self.progress, check)
+                size = await fetch_partial_backup(client.admin, file, self.omitted, progress, check)
             else:
                 size = await client.admin.backup(
-                    file, progress=self.progress, allow_message_loss=self.allow_message_loss, check=check
+                    file, progress=progress, allow_message_loss=self.allow_message_loss, check=check
                 )
             return SavedBackup(client.id, size, omitted)
 
@@ -98,20 +107,23 @@ class BusBackup:
 
 
 async def _estimate_size(client: Client) -> int:
-    """Return a lower bound for the size of a backup in bytes, which is 0 if no node reports what it stores."""
-    reports = [node.health for node in await client.admin.health() if node.health]
-    sizes = [_SNAPSHOT_RATIO * (health.broker.stored_bytes or 0) + health.blobs.stored_bytes for health in reports]
-    return int(min(sizes, default=0))
+    """Return a lower bound for the size of a backup in bytes, before the node has done any work.
+
+    Only an embedded nats-server's messages count. The other sizes that a node reports can be far too high.
+    """
+    brokers = [node.health.broker for node in await client.admin.health() if node.health]
+    stored = [broker.stored_bytes or 0 for broker in brokers if broker.kind == "embedded"]
+    return int(_SNAPSHOT_RATIO * min(stored, default=0))
 
 
-def _require_space(size: int, directory: Path, scratch: Path | None) -> None:
-    """Raise `ConstraintError` unless `size` bytes fit into `directory`, and at the same time into `scratch`."""
+def _require_space(size: int, directory: Path, scratch: Path | None, *, shared_copies: int) -> None:
+    """Raise `ConstraintError` unless `size` bytes fit into each directory, or `shared_copies` if they share a disk."""
     if not directory.is_dir():
         return  # the download reports that
     needs = [(directory, size, "choose a path on a larger disk")]
     if scratch is not None:
-        copies = 2 if scratch.stat().st_dev == directory.stat().st_dev else 1
-        needs.append((scratch, copies * size, "set $TMPDIR, which holds the plaintext, to a larger disk"))
+        copies = shared_copies if scratch.stat().st_dev == directory.stat().st_dev else 1
+        needs.insert(0, (scratch, copies * size, "set $TMPDIR, which holds the plaintext, to a larger disk"))
     for path, need, advice in needs:
         free = shutil.disk_usage(path).free
         if need > free:

@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -88,7 +88,7 @@ class Host:
         """Take a nightly backup, and return the least free space that was seen meanwhile."""
         connect = partial(self.bus.connect_as, "ada")
         writing = nightly.write_backup(self.job, self.bus.data_dir, lambda _: b"state", connect, self.output.append)
-        night = asyncio.create_task(writing)
+        night = asyncio.create_task(asyncio.to_thread(asyncio.run, writing))  # it blocks its event loop
         least_free = DISK_BYTES
         while not (await asyncio.wait([night], timeout=0.005))[0]:
             least_free = min(least_free, shutil.disk_usage(self.disk).free)
@@ -105,25 +105,34 @@ async def run_host(disk: Path, key: Path) -> AsyncIterator[Host]:
         yield Host(disk, bus, ada, job)
 
 
-async def test_nights_beside_a_large_room_without_an_age_limit(small_disk: Path, key: Path) -> None:
+async def test_night_that_cannot_fit_deletes_nothing(small_disk: Path, key: Path, tmp_path: Path) -> None:
     async with run_host(small_disk, key) as host:
-        await fill_room(await host.ada.create_room("archive"), STORE_MIB)
-        host.add_old_backups(12, 10 * MIB)
+        await fill_room(await host.ada.create_room("no-age-limit"), STORE_MIB)
+        host.add_old_backups(12, 5 * MIB)
 
         # Without the old backups, there is space for one copy of the messages, but not for two.
-        for backup in host.list_backups()[6:]:
-            backup.rename(backup.with_suffix(".hidden"))
         leave_free(small_disk, RESERVE + 10 * MIB)
         with pytest.raises(ConstraintError, match=r"a backup needs 14\d(\.\d)? MiB"):
             await host.back_up()
-        assert (len(host.list_backups()), host.output) == (6, [])
 
-        # Two copies fit, and the old backups give way to the sender.
-        for hidden in host.job.directory.glob("*.hidden"):
-            hidden.rename(hidden.with_suffix(".age"))
-        leave_free(small_disk, RESERVE + 30 * MIB)
+        # Without the old backups, this disk has enough space, but the plaintext's disk has not.
+        leave_free(small_disk, RESERVE + 40 * MIB)
+        host.job = replace(host.job, scratch=tmp_path / "scratch")
+        with (
+            mounted("-t", "tmpfs", "-o", "size=20m", "tmpfs", target=host.job.scratch),
+            pytest.raises(ConstraintError, match=f"on the disk of {host.job.scratch}"),
+        ):
+            await host.back_up()
+        assert (len(host.list_backups()), host.output) == (12, [])
+
+
+async def test_old_backups_give_way_to_a_heavy_sender(small_disk: Path, key: Path) -> None:
+    async with run_host(small_disk, key) as host:
+        await fill_room(await host.ada.create_room("no-age-limit"), STORE_MIB)
+        host.add_old_backups(24, 5 * MIB)
+        leave_free(small_disk, RESERVE + 28 * MIB)
         least_free = await host.back_up()
-        assert 2 <= len(host.list_backups()) < 12
+        assert 2 < len(host.list_backups()) < 24
         assert host.list_backups()[-1].stat().st_size > STORE_MIB * MIB
         worst = Space(least_free, reserve_size(DISK_BYTES), DISK_BYTES)
         assert not users_over_disk_quota({"ada": STORE_MIB * MIB}, STORE_MIB * MIB, worst, previous=())
@@ -192,6 +201,9 @@ async def test_300_short_lived_rooms(small_disk: Path, key: Path, tmp_path: Path
 
     async with run_host(small_disk, key) as host:
         await for_each(add_room, range(300), 16)
+        leave_free(small_disk, RESERVE + 90 * MIB)
+        await host.back_up()
+        assert 0 < len(OmittedRooms.load(small_disk).names) < 100
         leave_free(small_disk, RESERVE + 45 * MIB)
         await host.back_up()
     summary = await restore(

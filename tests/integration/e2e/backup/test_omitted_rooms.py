@@ -12,6 +12,7 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
 from tests.support.disk_damage import first_block, flip_bit
 from tests.support.polling import eventually
+from tests.support.restore import restore_backdated
 from unibus import Client, Room
 from unibus._errors import DataDamagedError
 from unibus._util.tasks import cancel_tasks
@@ -120,6 +121,15 @@ async def test_all_rooms_can_be_left_out(bus: RunningBus, tmp_path: Path) -> Non
         assert (await bus.node.broker.messages.state()).messages == 0
         await send(fleet, "3")
         assert [await read(fleet, since) for since in old] == [("3", 1)] * 2
+
+
+async def test_single_node_with_the_kv_store(data_dir: Path, tmp_path: Path) -> None:
+    async with run_bus(data_dir, "--store=kv", users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        await send(fleet, "12")
+        await send(await ada.create_room("chat"), "a")
+        await back_up(bus, tmp_path / "backup", fleet)
+    assert (await restore_backdated(tmp_path / "backup", tmp_path / "restored")).messages == 1
 
 
 async def test_only_short_lived_rooms_are_offered_and_left_out(bus: RunningBus, tmp_path: Path) -> None:

@@ -149,8 +149,9 @@ async def test_limit_that_is_removed_during_a_backup_deletes_nothing(harness: Br
 
 
 @pytest.mark.usefixtures("large_store")
+@pytest.mark.parametrize("omitted", [set(), {OTHER_ROOM}], ids=["complete backup", "partial backup"])
 async def test_abandoned_room_is_purged_by_sender_and_lets_other_work_pass(
-    harness: BrokerHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: BrokerHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, omitted: set[str]
 ) -> None:
     monkeypatch.setattr(enforcer, "SENDER_STEP_FRAMES", 1)
     broker = harness.broker
@@ -176,9 +177,9 @@ async def test_abandoned_room_is_purged_by_sender_and_lets_other_work_pass(
         purge = tasks.create_task(broker.messages.purge_room(ROOM))
         assert await filters.get() == subjects.room_messages(ROOM, members[0].user)
         await broker.apply_retention(OTHER_ROOM, DAY, None)  # has nothing to purge, and so need not wait
-        backup = tasks.create_task(broker.messages.snapshot(tmp_path / "snapshot"))
+        backup = tasks.create_task(broker.messages.snapshot(tmp_path / "snapshot", omitted))
         may_purge.set()
-    assert backup.result().messages == 5, "the backup must run right after the first step"
+    assert backup.result().messages == 5 - len(omitted), "the backup must run right after the first step"
     assert purge.result() == 6
     assert (await broker.messages.state()).messages == 1
     assert not (tmp_path / PURGE_FILE).exists()

@@ -124,10 +124,13 @@ async def test_all_rooms_can_be_left_out(bus: RunningBus, tmp_path: Path) -> Non
 
 
 async def test_single_node_with_the_kv_store(data_dir: Path, tmp_path: Path) -> None:
-    async with run_bus(data_dir, "--store=kv", users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
-        fleet = await create_room(ada, "fleet")
-        await send(fleet, "12")
-        await send(await ada.create_room("chat"), "a")
+    async with run_bus(data_dir, "--store=kv", process=True) as bus:
+        await eventually((data_dir / "bootstrap-token").exists)
+        await bus.bootstrap()
+        async with bus.connect_as("ada") as ada:
+            fleet = await create_room(ada, "fleet")
+            await send(fleet, "12")
+            await send(await ada.create_room("chat"), "a")
         await back_up(bus, tmp_path / "backup", fleet)
     assert (await restore_backdated(tmp_path / "backup", tmp_path / "restored")).messages == 1
 

@@ -16,7 +16,7 @@ import pytest_asyncio
 
 from tests.support.broker.cluster import NAMES, BrokerCluster, three_brokers
 from tests.support.broker.harness import OTHER_ROOM, ROOM
-from tests.support.disk_damage import flip_bit, truncate
+from tests.support.disk_damage import first_block, flip_bit, truncate
 from tests.support.polling import eventually
 from tests.system.disk.large_store import BLOCKS, MIDDLE_FRAME, LargeStore
 from unibus._errors import BrokerUnavailableError
@@ -195,6 +195,17 @@ async def test_only_whole_replicas_are_served_before_the_scrub(
     await cluster.nodes[VICTIM].log.wait_for("replica damaged")
     await cluster.wait_intact()
     await cluster.assert_complete_reads()
+
+
+@pytest.mark.slow
+async def test_cut_in_the_oldest_block_is_noticed_before_the_scrub(cluster: HeldCluster) -> None:
+    """A request for an unused subject loads every block but this one."""
+    truncate(first_block(cluster.home / VICTIM, "messages"))
+    cluster.may_load.set()
+    await cluster.start_nodes()
+    await cluster.wait_serving(HEALTHY, THIRD)
+    await cluster.wait_counted(VICTIM)
+    assert cluster.list_serving() == {HEALTHY, THIRD}
 
 
 async def start_two_with_the_same_cut(cluster: HeldCluster) -> None:

@@ -33,7 +33,7 @@ from unibus.server.broker.stream import rooms_stream
 LAST_FRAME = 2 * MIDDLE_FRAME - 1
 YOUNG_ROOM = "y" * len(ROOM)
 MAX_BLOCKS_READ = 4
-"""The blocks with the room's frames, and the oldest block, whose index nats-server does not load on request."""
+"""The blocks with the room's frames, and the oldest block, whose index nats-server does not renew on request."""
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -158,6 +158,38 @@ async def test_only_short_lived_rooms_are_offered_and_left_out(bus: RunningBus, 
             await back_up(bus, tmp_path / "backup", fleet, user="bob")
 
 
+async def test_large_message_after_a_silence_does_not_inflate_its_room(bus: RunningBus) -> None:
+    async with bus.connect_as("ada") as ada:
+        chat = await ada.create_room("chat")
+        fleet = await create_room(ada, "fleet")
+        await send(chat, "a" * 10)
+        for _ in range(20):
+            await fleet.send(os.urandom(50_000))
+        await chat.send(os.urandom(200_000))
+        sizes = await measure_backup_rooms(ada.admin)
+        assert sizes.short_lived[fleet.id] > 1_000_000 > 4 * sizes.other_bytes
+
+
+async def test_sender_who_outpaces_every_count_is_not_taken_for_damage(
+    bus: RunningBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    count_frames = mirror._count_frames  # noqa: SLF001
+
+    async def send_and_count(conns: SystemConnections, stream: str) -> Mapping[str, int]:
+        if stream == STREAM:
+            await chat.send("more")
+        return await count_frames(conns, stream)
+
+    monkeypatch.setattr(mirror, "_count_frames", send_and_count)
+    monkeypatch.setattr(mirror, "BUSY_POLLS", 5)
+    monkeypatch.setattr(mirror, "STALL_TIMEOUT", 20)
+    async with bus.connect_as("ada") as ada:
+        fleet = await create_room(ada, "fleet")
+        chat = await ada.create_room("chat")
+        await send(fleet, "123")
+        assert await back_up(bus, tmp_path / "backup", fleet)
+
+
 async def test_backup_ends_while_a_kept_room_is_busy(bus: RunningBus, tmp_path: Path) -> None:
     async def keep_sending() -> None:
         while True:

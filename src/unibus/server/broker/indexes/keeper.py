@@ -46,6 +46,8 @@ _RENEWAL_BLOCKS = 256
 _LOAD_BYTES = 8 << 20
 _HURRY_SECONDS = 5.0  # a refused reader asks again every second
 _UNUSED_SUBJECT = "none"
+_FIRST_FRAME_REQUEST = dump_json({"seq": 1, "next_by_subj": ">"})
+"""Loads the block of the stream's first frame. From there, nats-server looks for an unused subject without any block."""
 _DISCARDED_REPLY = "unibus.indexes.discarded"
 
 
@@ -219,6 +221,9 @@ class IndexKeeper:
             for block in blocks
             if block.first_sequence
         ]
+        oldest = self._table.blocks[-1]
+        if oldest.used_at is None and oldest in blocks:
+            requests.append(_FIRST_FRAME_REQUEST)
         sent_at = self._context.clock()
         if requests:
             client = await self._connect()

@@ -327,7 +327,7 @@ class Scrubber:
             return
         if counts.unreachable and not await self._is_vouched_for(counts.equal):
             return
-        if self._loss_detector.replica_damaged:  # checked last, because the scrub may have found a loss meanwhile
+        if self._loss_detector.replica_damaged or not self._is_withheld:  # the scrub may have ended meanwhile
             return
         self._loss_detector.replica_suspect = False
         self._local_report.matches_reachable = True

@@ -7,6 +7,7 @@ not outlast its export: each session deletes the mirror that a crash has left.
 import asyncio
 import math
 import time
+from collections import Counter
 from collections.abc import Mapping, Set
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +25,8 @@ from unibus.server.services.interfaces import StreamState
 MIRROR = "BACKUP"
 STALL_TIMEOUT = 300.0
 """Seconds without progress after which the frames that the mirror lacks count as unreadable."""
+BUSY_POLLS = 50
+"""A subject that grows between this many polls in a row may never have equal counts. It only has to keep up."""
 _POLL_INTERVAL = 0.1
 _NO_ROOM = "~"
 """A room that cannot exist. A mirror without any filter would copy everything."""
@@ -81,11 +84,18 @@ async def _wait_complete(conns: SystemConnections, subjects: Set[str], max_bytes
     """
     fewest_missing = math.inf
     progressed_at = time.monotonic()
+    stored: Mapping[str, int] = {}
+    busy_polls = Counter[str]()
     while True:
+        previous = stored
         # The mirror is counted first, so that a new frame cannot make up for a skipped one.
         copied = await _count_frames(conns, MIRROR)
         stored = await _count_frames(conns, STREAM)
         subjects = {subject for subject in subjects if copied.get(subject, 0) < stored.get(subject, 0)}
+        for subject in subjects:
+            is_keeping_up = previous.get(subject, 0) <= copied.get(subject, 0)
+            busy_polls[subject] = busy_polls[subject] + 1 if is_keeping_up else 0
+        subjects = {subject for subject in subjects if busy_polls[subject] < BUSY_POLLS}
         missing = sum(stored[subject] - copied.get(subject, 0) for subject in subjects)
 
         info = await conns.scan_js().stream_info(MIRROR)

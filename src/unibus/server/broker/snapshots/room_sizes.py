@@ -4,7 +4,7 @@
 """
 
 from collections import Counter
-from statistics import median
+from statistics import median_low
 
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.snapshots.mirror import room_of
@@ -25,11 +25,14 @@ async def estimate_room_sizes(conns: SystemConnections) -> dict[str, int]:
     return {room: round(stored_bytes * size / total) for room, size in sizes.items() if size}
 
 
-async def _sample_frame_size(conns: SystemConnections, room: str) -> float:
-    """Return the median stored size of the room's first, middle and last frame, or 0 if the room is empty by now."""
+async def _sample_frame_size(conns: SystemConnections, room: str) -> int:
+    """Return the median stored size of a few frames from the room's start, middle and end, or 0 if it is empty by now."""
     first = await find_first_after(conns, room, 0)
     last = await find_newest(conns, room)
     if first is None or last is None:
         return 0
-    middle = await find_first_after(conns, room, (first.sequence + last.sequence) // 2) or last
-    return median([first.size, middle.size, last.size]) + STORED_OVERHEAD
+    second = await find_first_after(conns, room, first.sequence)
+    middle = await find_first_after(conns, room, (first.sequence + last.sequence) // 2)
+    # After a long silence, the middle frame is the last one, which must not count twice.
+    samples = {frame for frame in (first, second, middle, last) if frame is not None}
+    return median_low(frame.size for frame in samples) + STORED_OVERHEAD

@@ -117,9 +117,8 @@ class ClusterRunner:
             if advances := self._progress.take_advances():
                 deadline = time.monotonic() + self.timeout
             if time.monotonic() > deadline:
-                raise UnreachableError(
-                    f"{reason}; gave up after {self.timeout} s: fix that or raise --node-timeout, and repeat this command"
-                )
+                advice = "fix that or raise --node-timeout, and repeat this command"
+                raise UnreachableError(f"{reason}; gave up after {self.timeout} s: {advice}")
             if (summary := reason.partition(":")[0]) != last_summary:  # the details may change with every poll
                 last_summary = summary
                 self.on_note(f"waiting: {reason}")

@@ -47,7 +47,7 @@ _LOAD_BYTES = 8 << 20
 _HURRY_SECONDS = 5.0  # a refused reader asks again every second
 _UNUSED_SUBJECT = "none"
 _FIRST_FRAME_REQUEST = dump_json({"seq": 1, "next_by_subj": ">"})
-"""Loads the block of the stream's first frame. From there, nats-server looks for an unused subject without any block."""
+"""Loads the block of the stream's first frame, which a request for an unused subject does not."""
 _DISCARDED_REPLY = "unibus.indexes.discarded"
 
 

@@ -26,7 +26,7 @@ async def estimate_room_sizes(conns: SystemConnections) -> dict[str, int]:
 
 
 async def _sample_frame_size(conns: SystemConnections, room: str) -> int:
-    """Return the median stored size of a few frames from the room's start, middle and end, or 0 if it is empty by now."""
+    """Return the median stored size of frames from the room's start, middle and end, or 0 if it is empty by now."""
     first = await find_first_after(conns, room, 0)
     last = await find_newest(conns, room)
     if first is None or last is None:

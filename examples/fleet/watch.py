@@ -3,15 +3,16 @@
 import argparse
 import asyncio
 import sys
-from collections import deque
+from collections import Counter, deque
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
-from itertools import count
+from itertools import count, pairwise
 
 import unibus
 
 SILENT_POLLS = 3  # a machine is silent after this many polls without a new message
+UNSTEADY_POLLS = 30  # a machine that falls silent twice within this many polls stays in the alert
 OVERDUE_POLLS = 10  # this program's own check pages after this many intervals without a ping
 REPEAT_POLLS = 60  # an open alert is repeated, so that it outlasts the room's retention
 # A part with a new time pages again. With a fixed time, neither a restart nor an expired report changes a part.
@@ -25,28 +26,48 @@ async def poll(fleet: unibus.Room) -> Poll:
     return {handle: ids.get(handle) for handle, role in fleet.members.items() if role == "member"}
 
 
-def find_silent(polls: deque[Poll]) -> list[str]:
+def find_silent(polls: deque[Poll]) -> set[str]:
     """Return the machines without a new message since the first poll. Comparing ids trusts no machine's clock."""
     first = polls[0]
-    silent = []
+    silent = set()
     for machine in polls[-1].keys() & first.keys():  # a new machine gets time for its first report
         ids = {later.get(machine) for later in polls}
         if ids <= {first[machine], None}:  # a message that has expired is not a new message
-            silent.append(machine)
-    return sorted(silent)
+            silent.add(machine)
+    return silent
 
 
-def build_alert(room: str, silent: list[str], total: int) -> unibus.Alert:
+def label_silent(machines: Poll, verdicts: deque[set[str]]) -> list[str]:
+    """Return the alert's entries. `verdicts` has the silent machines of each recent poll.
+
+    An unsteady machine keeps its entry while it reports. Otherwise it would page each time, or make the alert flap,
+    which would delay the page for another machine. If it then stays silent, its entry changes, and pages again.
+    """
+    silences = Counter(machine for before, after in pairwise([set(), *verdicts]) for machine in after - before)
+    labels = []
+    for machine in sorted(machines):
+        if silences[machine] > 1:
+            labels.append(f"{machine} (on and off)")
+        elif machine in verdicts[-1]:
+            labels.append(machine)
+    return labels
+
+
+def build_alert(room: str, silent: list[str], announced: list[str] | None, total: int) -> unibus.Alert:
     series = f"{room}-silent"
     if not silent:
         return unibus.Alert(f"No machine in {room} is silent.", sequence_id=series, status="resolved")
+    parts = [(label, PART_TIME) for label in silent]  # only a further machine pages again
+    if announced is not None and set(silent) - set(announced):
+        # Readers compare over 100 parts only by their number and latest time, so a recovery could hide a death.
+        parts.append(("further machine", datetime.now(UTC)))
     return unibus.Alert(
         ", ".join(silent),
         title=f"{len(silent)} of {total} machines silent in {room}",
         priority=5,
         sequence_id=series,
         status="firing",
-        parts=[(machine, PART_TIME) for machine in silent],  # only a further machine pages again
+        parts=parts,
     )
 
 
@@ -56,6 +77,7 @@ async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
         "Watching.", sequence_id=f"{fleet_name}-watcher", status="resolved", expect=OVERDUE_POLLS * interval
     )
     polls: deque[Poll] = deque(maxlen=SILENT_POLLS + 1)
+    verdicts: deque[set[str]] = deque(maxlen=UNSTEADY_POLLS)
     announced = None
     async with unibus.connect(bot=True, timeout=interval) as client:  # so that a longer outage raises an error
         fleet = await client.room(fleet_name)
@@ -63,9 +85,10 @@ async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
         for number in count():
             polls.append(await poll(fleet))
             if len(polls) == polls.maxlen:
-                silent = find_silent(polls)
+                verdicts.append(find_silent(polls))
+                silent = label_silent(polls[-1], verdicts)
                 if silent != announced or (silent and number % REPEAT_POLLS == 0):
-                    await alerts.send(build_alert(fleet_name, silent, len(polls[-1])))
+                    await alerts.send(build_alert(fleet_name, silent, announced, len(polls[-1])))
                     announced = silent
                 await alerts.send(ping)  # last, so that a program that keeps starting afresh becomes overdue
             await asyncio.sleep(interval)

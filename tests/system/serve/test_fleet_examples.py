@@ -1,8 +1,11 @@
 """`watch.py`, `metrics.py` and `alerts.yml` in examples/fleet, as the guide "Watch a fleet" runs them."""
 
 import json
+import runpy
 import subprocess
 import time
+from collections import deque
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -67,6 +70,37 @@ def test_silent_and_hostile_machines(tmp_path: Path) -> None:
         admin.run_ok("room", "remove", "fleet", "metrics")
         assert admin.finish(watch).status == 1
         assert send_request(port, "GET", "/metrics").status == 503
+
+
+def test_only_a_further_silence_is_news(tmp_path: Path) -> None:
+    watch = runpy.run_path(str(EXAMPLES / "watch.py"))
+    machines = dict.fromkeys(f"web-{number}" for number in range(300))
+    with run_bus_sync(tmp_path) as bus:
+        admin = CliUser(tmp_path, bus.url)
+        admin.run_ok("init", "ada")
+        with unibus.sync.connect(bus.url, admin.identity) as client:
+
+            def find_pages(name: str, *silent_numbers: Iterable[int]) -> list[int]:
+                """Announce one verdict after another, and return the indexes of those that are news."""
+                room = client.create_room(name)
+                verdicts: deque[set[str]] = deque(maxlen=watch["UNSTEADY_POLLS"])
+                announced = None
+                pages = []
+                for index, numbers in enumerate(silent_numbers):
+                    verdicts.append({f"web-{number}" for number in numbers})
+                    silent = watch["label_silent"](machines, verdicts)
+                    if silent != announced:
+                        receipt = room.send(watch["build_alert"]("fleet", silent, announced, len(machines)))
+                        announced = silent
+                        if any(state.news_id == receipt.id for state in room.open_items().alerts.values()):
+                            pages.append(index)
+                return pages
+
+            assert find_pages("swap", range(150), range(1, 151), range(2, 151), range(2, 50)) == [0, 1]
+            # A machine that comes and goes pages twice, beside a dead machine or alone. It delays no other page.
+            assert find_pages("beside", *[[1, 2], [1]] * 40) == [0, 2]
+            assert find_pages("alone", *[[1], []] * 5, [2]) == [0, 2, 10]
+            assert find_pages("dies", [1], [], *[[1]] * 40) == [0, 2, 30]
 
 
 def test_rules_ignore_old_reports_after_an_outage_but_not_a_clock_that_is_ahead(tmp_path: Path) -> None:

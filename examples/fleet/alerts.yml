@@ -4,7 +4,8 @@ groups:
     rules:
       - alert: FleetMachineSilent
         # A machine's own clock gives the time. With abs, a clock that is ahead cannot hide a silence.
-        expr: abs(time() - fleet_last_report_timestamp_seconds) > 120
+        # Unlike time(), timestamp() is the time of the scrape, so the wait since then does not count as silence.
+        expr: abs(timestamp(fleet_last_report_timestamp_seconds) - fleet_last_report_timestamp_seconds) > 120
         # After an outage of the bus, every report is old. This wait lets the machines report again.
         for: 3m
         labels: {severity: critical}

@@ -119,8 +119,15 @@ def test_rules_ignore_old_reports_after_an_outage_but_not_a_clock_that_is_ahead(
     ]
     cases = [{"alertname": "FleetMachineSilent", "eval_time": f"{at}m", "exp_alerts": silent} for at in range(6, 20)]
     test = {"interval": "1m", "input_series": series, "alert_rule_test": cases}
+    # Each scrape finds a report that is 75 s old, and the rules run 50 s after each scrape.
+    late_values = " ".join(str(second - 75) if second % 60 == 10 else "_" for second in range(0, 600, 10))
+    late_test = {
+        "interval": "10s",
+        "input_series": [{"series": 'fleet_last_report_timestamp_seconds{machine="late"}', "values": late_values}],
+        "alert_rule_test": [{"alertname": "FleetMachineSilent", "eval_time": "9m", "exp_alerts": []}],
+    }
     path = tmp_path / "test.yml"
-    path.write_text(json.dumps({"rule_files": [str(EXAMPLES / "alerts.yml")], "tests": [test]}))
+    path.write_text(json.dumps({"rule_files": [str(EXAMPLES / "alerts.yml")], "tests": [test, late_test]}))
     command = ["promtool", "test", "rules", str(path)]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr

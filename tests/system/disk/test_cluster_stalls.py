@@ -59,6 +59,7 @@ async def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(scrubber, "inspect", lambda *_: asyncio.sleep(0, Inspection(lost=0, unreachable=())))
     monkeypatch.setattr(monitor, "STABLE_AFTER", 3.0)
     monkeypatch.setattr(IndexKeeper, "run", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(scrubber.Scrubber, "_is_loading", False)  # or the scrub would wait for the keeper
     async with run_nodes(tmp_path) as nodes:
         await nodes[0].fill()
         await asyncio.sleep(rooms_stream.DUPLICATE_WINDOW)

@@ -162,9 +162,9 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
 @queue_options
 @pass_cli
 def show(cli: CliContext, room: str, job_id: str | None, queue: str, workers: tuple[str, ...]) -> None:
-    """List the waiting, running and failed jobs in ROOM, or show one job.
+    """List the unfinished jobs in ROOM, or show one job.
 
-    Shows the first 20 jobs of each kind, or all jobs with --json.
+    Shows the first 20 waiting, running and failed jobs each, or all jobs with --json.
 
     With an ID from `unibus queue submit --no-wait`, shows that job even if it is done, and then its reply.
     """

@@ -211,8 +211,9 @@ class SignedSession:
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
             session = self.require_open()
             request_headers = dict(headers or {})
-            clock_offset = self._read_clock_offset()
-            created = int(self._clock())
+            now = self._clock()
+            clock_offset = now - time.monotonic()
+            created = int(now)
             middlewares = []
             if bus is not None:
                 signer = partial(

@@ -218,10 +218,11 @@ async def test_request_signed_during_the_cooldown_is_signed_again(endpoint: Runn
     await restore_backdated(tmp_path / "backup", tmp_path / "again")
 
     async def read_directory(url: str, first_lag: float) -> None:
-        lags = iter([first_lag])
+        lags = iter(list[float]())
         api = ControlApi(url, identity("ada").signing, lambda: time.time() - next(lags, 0))
         api.bus = bus_id
         await api.open()
+        lags = iter([first_lag])
         try:
             assert (await api.get_records(DIRECTORY, 0)).records
         finally:

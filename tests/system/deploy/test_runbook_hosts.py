@@ -106,17 +106,17 @@ def replica_counts(operator: Operator) -> list[int]:
 
 
 @contextmanager
-def keep_sending(operator: Operator) -> Iterator[None]:
-    """Send numbered messages meanwhile. Then assert that each send succeeded, and was stored once."""
+def keep_sending(operator: Operator, room: str = "load") -> Iterator[None]:
+    """Send numbered messages to a new room meanwhile. Then assert that each send succeeded, and was stored once."""
     stop = threading.Event()
     sent: list[str] = []
 
     def send() -> None:
         while not stop.wait(3):
             sent.append(f"number {len(sent)}")
-            operator.run_ok(f"unibus send load '{sent[-1]}'")
+            operator.run_ok(f"unibus send {room} '{sent[-1]}'")
 
-    operator.run_ok("unibus room create load")
+    operator.run_ok(f"unibus room create {room}")
     with ThreadPoolExecutor(1) as pool:
         sending = pool.submit(send)
         try:
@@ -124,7 +124,7 @@ def keep_sending(operator: Operator) -> Iterator[None]:
         finally:
             stop.set()
     sending.result()
-    assert read_texts(operator, "load") == sent
+    assert read_texts(operator, room) == sent
 
 
 def read_texts(operator: Operator, room: str) -> list[str]:

@@ -14,7 +14,7 @@ import contextlib
 import json
 import ssl
 import time
-from typing import Any
+from typing import Any, cast
 from urllib.parse import ParseResult
 
 from nats.aio.client import DEFAULT_BUFFER_SIZE, DEFAULT_FLUSH_TIMEOUT, Srv, __version__
@@ -165,6 +165,12 @@ class _SocketTransport(TcpTransport):
     async def connect_tls(
         self, uri: str | ParseResult, ssl_context: ssl.SSLContext, buffer_size: int, connect_timeout: int
     ) -> None:
+        # A handshake on a closed transport would wait for its timeout, and uvloop would log a traceback.
+        if self._io_writer is not None:
+            if self._io_writer.is_closing():
+                raise ConnectionResetError("the connection was closed before the TLS handshake")
+            # The handshake starts in a new task, and must be the one to notice a reset that arrives meanwhile.
+            cast("asyncio.Transport", self._io_writer.transport).pause_reading()
         await super().connect_tls(uri, ssl_context, buffer_size, connect_timeout)
         # nats-py creates a protocol but never gives it its transport. Without that, reading has no backpressure, and
         # asyncio logs a warning when nats-server closes.

@@ -6,6 +6,7 @@ import contextlib
 import inspect
 import json
 import logging
+import select
 import socket
 import ssl
 import struct
@@ -517,3 +518,36 @@ async def reset_during_handshakes(tmp_path: Path) -> None:
             await eventually(lambda: client.is_connected)
         finally:
             await nats_compat.close(client)
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_reset_before_the_tls_handshake_fails_without_a_timeout(loop: str, caplog: pytest.LogCaptureFixture) -> None:
+    """A nats-server that is being killed still accepts connections, and then resets them."""
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop == "uvloop" else asyncio.new_event_loop) as runner:
+        for steps in range(12):
+            error = runner.run(connect_and_reset_after(steps))
+            assert isinstance(error, ConnectionError), f"after {steps} steps: {error!r}"
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
+
+
+async def connect_and_reset_after(steps: int) -> Exception:
+    """Return the error of a TLS connection that is reset after `steps` iterations of the event loop."""
+    client = HardenedClient()
+    errors: asyncio.Queue[Exception] = asyncio.Queue()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setblocking(False)
+        url = f"nats://127.0.0.1:{listener.getsockname()[1]}"
+        tls = ssl.create_default_context()
+        connecting = asyncio.create_task(
+            client.connect(url, tls=tls, tls_handshake_first=True, allow_reconnect=False, error_cb=errors.put)
+        )
+        while not select.select([listener], [], [], 0)[0]:  # noqa: ASYNC110 - a callback would come steps too late
+            await asyncio.sleep(0)
+        for _ in range(steps):
+            await asyncio.sleep(0)
+    # Closing the listener has reset the connection, which it never accepted.
+    error = await errors.get()
+    connecting.cancel()
+    await asyncio.gather(connecting, return_exceptions=True)
+    await nats_compat.close(client)
+    return error

@@ -163,6 +163,10 @@ async def test_commands_check_their_disks_first(small_disk: Path, key: Path, tmp
     assert "the restore needs at least 16" in ada.run_error(*command)
     leave_free(small_disk, 20 * MIB)
     assert "the restore needs at least 24" in ada.run_error(*command)
+    leave_free(small_disk, 4 * MIB)
+    assert f"cannot decrypt bus.age: the disk of {small_disk}" in ada.run_error("verify", "bus.age", decrypt, status=3)
+    leave_free(small_disk, 12 * MIB)  # enough to decrypt the file, but not to unpack it
+    assert f"the disk of {small_disk} is full" in ada.run_error("verify", "bus.age", decrypt, status=3)
     assert list_names(small_disk) == ["filler"]
     leave_free(small_disk, 26 * MIB)
     ada.run_ok(*command)

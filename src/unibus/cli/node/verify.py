@@ -2,10 +2,11 @@
 
 from hashlib import file_digest
 from pathlib import Path
+from tempfile import gettempdir
 
 import click
 
-from unibus._errors import BackupInvalidError, CheckIncompleteError, DataDamagedError
+from unibus._errors import BackupInvalidError, CheckIncompleteError, DataDamagedError, is_disk_full
 from unibus._machine.omitted_rooms import describe_omission
 from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run_with_cleanup
@@ -50,6 +51,12 @@ def command(cli: CliContext, backup: Path | None, decrypt_with: Path | None, nat
         raise
     except UnibusError as error:
         raise CheckIncompleteError(f"could not check: {error.message}") from error
+    except OSError as error:
+        if backup is None or not is_disk_full(error):
+            raise
+        raise CheckIncompleteError(
+            f"could not check: the disk of {gettempdir()} is full; free up disk space, or set $TMPDIR to a larger disk"
+        ) from error
     rows = [
         (result, item.kind, item.name or "-", item.detail)
         for result, items in (("damaged", report.damage), ("not checked", report.unchecked))

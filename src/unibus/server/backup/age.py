@@ -87,6 +87,8 @@ async def decrypt_backup(
             f"this recovery code does not open {path}: "
             "use the code that the server's operator had when the backup was taken"
         )
+    if message.endswith("no space left on device"):
+        raise InvalidInputError(f"cannot decrypt {path}: the disk of {directory} is full; free up disk space")
     advice = "; use the private key of a recipient of --encrypt-to" if message.startswith("no identity") else ""
     raise InvalidInputError(f"cannot decrypt {path} with {name if key is None else 'this key'}: {message}{advice}")
 

@@ -210,6 +210,8 @@ def retry(
 
     The queue's workers and room owners can retry a job. The job's sender can too, unless the job was rejected without
     an attempt.
+
+    You can pass an id from `unibus queue submit --no-wait` instead of a POSITION.
     """
     if bool(positions) == everything:
         raise click.UsageError("pass either the positions of failed jobs or --all")
@@ -235,6 +237,8 @@ def cancel(cli: CliContext, room: str, positions: tuple[str, ...], queue: str, w
     """Delete jobs, and stop those that are running.
 
     The jobs' attachments are deleted too. A job can be cancelled by its sender or by a room owner.
+
+    You can pass an id from `unibus queue submit --no-wait` instead of a POSITION.
     """
 
     async def cancel_jobs(target: "Room") -> "list[Job]":
@@ -265,18 +269,25 @@ def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], f
 async def _find_jobs(
     room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
 ) -> "tuple[Queue, list[Job]]":
-    """Return the queue and its jobs in `state` ("failed" or "unfinished"), limited to `positions` if any are given."""
+    """Return the queue and its jobs in `state`, which is "failed" or "unfinished".
+
+    If there are `positions`, return only those jobs. A job's id can stand in for its position.
+    """
     group = room.queue(queue, workers=workers)
-    wanted = set(map(unibus.Position.parse, positions))
+    wanted = {text if "-" in text else str(unibus.Position.parse(text)) for text in positions}  # only ids have a "-"
     jobs = [
         job
         async for job in group.jobs()
-        if state in {job.state, "unfinished"} and (not wanted or job.message.position in wanted)
+        if state in {job.state, "unfinished"} and (not wanted or wanted & _names_of(job))
     ]
-    if unknown := wanted - {job.message.position for job in jobs}:
+    if unknown := wanted.difference(*map(_names_of, jobs)):
         show = f"unibus queue show {room.id} --queue {queue}" + "".join(f" --worker {name}" for name in workers)
         raise NotFoundError(f"queue {queue} has no {state} job at {min(unknown)}: see `{show}`")
     return group, jobs
+
+
+def _names_of(job: "Job") -> set[str]:
+    return {str(job.message.position), job.id}
 
 
 def _count_jobs(count: int) -> str:

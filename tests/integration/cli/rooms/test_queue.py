@@ -207,6 +207,17 @@ def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
         read_until(process, "sending SIGTERM")
 
 
+def test_retry_and_cancel_take_a_job_id(ada: CliUser, room: str) -> None:
+    queue = (room, "--queue", "q")
+    (ada.home / "fixed").unlink(missing_ok=True)  # the tests share this directory
+    job_id = ada.run_ok("queue", "submit", *queue, "fail", "--no-wait").strip()
+    with worker(ada, room, "--attempts", "1"):
+        wait_for_summary(ada, room, "0 waiting, 0 running, 1 failed")
+    assert ada.run_ok("queue", "retry", *queue, job_id) == "retrying 1 job\n"
+    assert ada.run_ok("queue", "cancel", *queue, job_id) == "cancelled 1 job\n"
+    assert f"no unfinished job at {job_id}" in ada.run_error("queue", "cancel", *queue, job_id)
+
+
 def test_usage_errors(ada: CliUser, room: str) -> None:
     assert "no such executable" in ada.run_error("work", room, "--queue", "q", "--", "./missing")
     assert "invalid queue name" in ada.run_error("work", room, "--queue", "Q!", "--", "true")

@@ -163,7 +163,7 @@ async def test_failed_job_keeps_its_error_and_can_be_retried(open_as: Open, hand
         await wait_for_jobs(queue, ["failed"])
         await job.message.delete()
         await wait_for_jobs(queue)
-    with pytest.raises(NotFoundError, match=f"no queue 'q' that is run by alice: name {handle} as a worker"):
+    with pytest.raises(NotFoundError, match=f"no queue 'q' that is run by alice: .*if you trust {handle}, add"):
         await anext(alice.queue("q").jobs())
 
 
@@ -635,7 +635,7 @@ async def test_submit_returns_the_workers_result_or_failure(open_as: Open, handl
                 await queue.submit(text)
     assert calls == ["early", "flaky", "flaky", "quiet", "fail", "fail", "huge"]
     assert await alice.queues() == {"q": sorted([handle, "bob"]), "r": [handle]}
-    with pytest.raises(NotFoundError, match=f"name {handle} as a worker"):
+    with pytest.raises(NotFoundError, match=f"if you trust {handle}, add"):
         await alice.queue("r").submit("to nobody")
 
 
@@ -670,7 +670,7 @@ async def test_any_member_follows_a_job_by_its_id(open_as: Open, handle: str) ->
         ]
     await sender.retry(await sender.job(failing))
     await wait_for_state(viewer, failing, "waiting")
-    with pytest.raises(NotFoundError, match=f"name .*{handle}.* as a worker"):
+    with pytest.raises(NotFoundError, match=f"if you trust .*{handle}.*, add"):
         await alice.queue("q").job(blocked)
 
 
@@ -887,6 +887,45 @@ async def test_repeat_notices_a_reply_deleted_from_a_shared_frame(open_as: Open,
     assert await reply.delete() == 1
     with pytest.raises(JobError, match="already ended"):
         await queue.submit("job", idempotency_key="key")
+
+
+async def test_deleted_result_is_not_replaced_by_an_earlier_reply(open_as: Open, handle: str) -> None:
+    async def decide(job: Message) -> str:
+        await job.reply("draft: approved")
+        return "denied"
+
+    owner = await open_as("alice")
+    submit = partial(owner.queue("q", workers=[handle]).submit, "job", idempotency_key="key")
+    async with working((await open_as(handle)).queue("q"), decide):
+        result = await submit()
+    assert result is not None
+    assert result.text == "denied"
+    await result.delete()
+
+    queue = (await open_as("alice")).queue("q", workers=[handle])
+    job = await queue.job(await queue.enqueue("job", idempotency_key="key"))
+    assert (job.state, job.reply) == ("done", None)
+    with pytest.raises(JobError, match="result is gone"):
+        await submit()
+
+
+async def test_submit_fails_if_the_result_never_arrives(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The submitter sees the same if a node withholds the reply, or an owner deletes it before it is read."""
+
+    async def decide(job: Message) -> str:
+        await job.reply("draft: approved")
+        return "denied"
+
+    async def lose_reply(*_: object) -> None:
+        pass
+
+    monkeypatch.setattr(Queue, "_reply", lose_reply)
+    queue = (await open_as("alice")).queue("q", workers=[handle])
+    async with working((await open_as(handle)).queue("q"), decide):
+        with pytest.raises(JobError, match="its reply is missing"):
+            await queue.submit("job", timeout=TIMEOUT)
 
 
 async def test_repeat_ends_while_a_later_job_waits(open_as: Open, handle: str) -> None:

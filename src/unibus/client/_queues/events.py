@@ -49,12 +49,16 @@ class Update(_Tolerant):
     The worker gets the first `count` jobs of `reclaim` and `claim` that are still free. A worker names more jobs than
     it wants, so workers that claim at the same moment all get work. Jobs of `claim` that are also in `reject` or `skip`
     are not counted: they fail or are dropped instead. `leave` gives back every job that the worker holds.
+
+    `replied` names the jobs of `done` for which the worker has stored a handler's return value, so that no other reply
+    can pass for that result.
     """
 
     type: Literal["update"] = "update"
     worker: _Worker
     lease: _Seconds
     done: tuple[JobRef, ...] = ()
+    replied: tuple[_Id, ...] = ()
     failed: tuple[Failure, ...] = ()
     renew: tuple[_Id, ...] = ()
     count: _Number = 0

@@ -311,8 +311,10 @@ class QueueLog:
         """Return the error for a queue that `load` did not find."""
         strangers = " or ".join(sorted(self.strangers))
         workers = " or ".join(sorted(self.workers))
-        hint = f"name {strangers} as a worker" if strangers else "start a worker first"
-        if not strangers and (erased := self.find_erased(range(MAX_NUMBER))):
+        hint = "start a worker first"
+        if strangers:
+            hint += f", or if you trust {strangers}, add them with --worker (in Python, workers=)"
+        elif erased := self.find_erased(range(MAX_NUMBER)):
             number, deleted_by = erased
             hint += f"; {deleted_by} deleted frame {number}, which may have held its events"
         return NotFoundError(f"{self.session.log.name} has no queue {self.name!r} that is run by {workers}: {hint}")

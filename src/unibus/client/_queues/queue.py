@@ -186,8 +186,8 @@ class Queue:
             The worker's reply, or None if it sent none.
 
         Raises:
-            JobError: The job failed, or was cancelled, purged or removed by retention. Or a repeated job has already
-                ended, and its result is gone. The message says why.
+            JobError: The job failed, or was cancelled, purged or removed by retention. Or the job has ended, and its
+                result is gone. The message says why.
             ReplyTimeoutError: The job did not end in time. It stays in the queue, unless a worker who is missing from
                 `workers` has run it. The message names such workers.
             NotFoundError: The queue has had workers, but none of them is in the `workers` given to `Room.queue`.

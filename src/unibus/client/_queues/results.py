@@ -27,12 +27,16 @@ QUEUE_HEADER = "queue"
 
 @dataclass(slots=True)
 class _Waiter:
-    """The result of one job, shared by the `calls` that wait for it."""
+    """The result of one job, shared by the `calls` that wait for it.
+
+    `has_replied` is set if the worker reports that it has stored the handler's return value.
+    """
 
     job: Receipt
     calls: int = 0
     error: asyncio.Future[str | None] = field(default_factory=asyncio.Future)
     replies: dict[str | None, Message] = field(default_factory=dict)
+    has_replied: bool = False
 
 
 class ResultReader:
@@ -102,7 +106,8 @@ class ResultReader:
                 return Job(message, "waiting")
             replies, report = await self._read_history(job)
             if report is not None:
-                return Job(message, "done", reply=self._choose_reply(replies))
+                reply = self._choose_reply(replies, has_replied=self._has_replied(job, report))
+                return Job(message, "done", reply=reply)
             if evicted := await self._find_evicted(job):
                 return describe_claimed(message, evicted, has_failed=True)
             raise NotFoundError(f"job {job} was purged or skipped, or its result is gone{self._describe_strangers()}")
@@ -135,7 +140,13 @@ class ResultReader:
                 del self._waiters[job.id]
         if error := "was cancelled or deleted" if self._is_deleted(job.id) else error:
             raise JobError(f"job {job} {error}", retry=False)
-        return self._choose_reply(waiter.replies)
+        reply = self._choose_reply(waiter.replies, has_replied=waiter.has_replied)
+        if reply is None and waiter.has_replied:
+            raise JobError(
+                f"job {job} is done, but its reply is missing: it was deleted or lost, or its device was revoked",
+                retry=False,
+            )
+        return reply
 
     def _add_waiter(self, job: Receipt) -> _Waiter:
         # The outbox acknowledges in the room's order, so only a repeated job can precede others.
@@ -151,8 +162,9 @@ class ResultReader:
         if failed is None:
             replies, report = await self._read_history(job)
             if report is not None:
-                reply = self._choose_reply(replies)
-                if reply is not None or not await self._may_have_lost_reply(job, report):
+                has_replied = self._has_replied(job, report)
+                reply = self._choose_reply(replies, has_replied=has_replied)
+                if reply is not None or not (has_replied or await self._may_have_lost_reply(job, report)):
                     return reply
             else:
                 failed = await self._find_evicted(job)
@@ -196,8 +208,15 @@ class ResultReader:
                     return replies, message
         return replies, None
 
-    def _choose_reply(self, replies: dict[str | None, Message]) -> Message | None:
-        return replies.get(self._queue.name) or replies.get(None)  # a handler may also reply by itself
+    def _has_replied(self, job: Receipt, report: Message) -> bool:
+        """Return whether the worker that reported the job as done has stored the handler's return value."""
+        event = self._queue.event_in(report)
+        return isinstance(event, Update) and job.id in event.replied
+
+    def _choose_reply(self, replies: dict[str | None, Message], *, has_replied: bool) -> Message | None:
+        """Return the handler's return value. If it returned nothing, return the last reply that it sent by itself."""
+        returned = replies.get(self._queue.name)
+        return returned if returned is not None or has_replied else replies.get(None)
 
     def _describe_strangers(self) -> str:
         """Return the ending of an error message that names the unlisted workers, or "" if none was seen."""
@@ -284,6 +303,8 @@ class ResultReader:
             state.start = event.start
         self._has_worker |= isinstance(event, Snapshot | Update)
         if isinstance(event, Update):
+            for job_id in self._waiters.keys() & event.replied:
+                self._waiters[job_id].has_replied = True
             for job_id, _ in event.done:
                 self._finish(job_id, None)
         passed = event.start if isinstance(event, Snapshot) else state.waiting_after

@@ -95,6 +95,7 @@ class Worker:
         self._messages: dict[str, Message] = {}  # of the running jobs
         self._replying: set[str] = set()  # the running jobs whose handler has returned
         self._done: dict[str, JobRef] = {}
+        self._replied: set[str] = set()  # the done jobs whose handler returned a reply
         self._failures: dict[str, Failure] = {}
         self._error: BaseException | None = None
         self._changed = asyncio.Event()
@@ -200,6 +201,7 @@ class Worker:
         self._granted = {key: message for key, message in taken.items() if key in held}
         self._failures = {key: failure for key, failure in self._failures.items() if key in held}
         self._done = {key: ref for key, ref in self._done.items() if key in state.active or key in state.failed}
+        self._replied &= self._done.keys()
         for key in self._held - held.keys():
             self._on_lease_end(key)
         self._held = set(held)
@@ -259,6 +261,8 @@ class Worker:
             failure = await self._attempt(job, message, label)
         if failure is None:
             self._done[job.id] = (job.id, job.place)
+            if job.id in self._replying:
+                self._replied.add(job.id)
         else:
             self._failures[job.id] = failure
 
@@ -358,7 +362,11 @@ class Worker:
         return 0 if self._stop.is_set() or self._is_behind else max(0, self._limits.concurrency - len(busy))
 
     def _build_update(self, **fields: object) -> Update:
-        results = {"done": tuple(self._done.values()), "failed": tuple(self._failures.values())}
+        results = {
+            "done": tuple(self._done.values()),
+            "replied": tuple(self._replied),
+            "failed": tuple(self._failures.values()),
+        }
         return Update.model_validate({"worker": self._id, "lease": self._limits.lease, **results, **fields})
 
     def _needs_checkpoint(self) -> bool:

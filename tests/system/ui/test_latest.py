@@ -176,6 +176,8 @@ async def test_real_devices_show_their_readings(node: RunningBus, open_page: Ope
             for step, machine in enumerate((db, web2, web10), 1):
                 await machine.send(build_report(step))
             await expect(page.locator("th.key bdi:last-child")).to_have_text(expected.split())
+            # The page polls, so it would miss a report that the next one replaced too soon.
+            await expect(page.locator(".number")).to_have_count(3 * 6)
             for step, machine in enumerate((db, web2, web10), 5):
                 await machine.send(build_report(step))
             await expect(page.locator(".sparkline")).to_have_count(3 * 6)

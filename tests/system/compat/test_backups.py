@@ -27,7 +27,8 @@ async def test_old_release_restores_a_complete_and_a_partial_backup(old: Path, t
 
     cli = CliUser(tmp_path / "home", program=old / "unibus")
     for name in ("complete", "partial"):
-        assert cli.run_ok("verify", str(tmp_path / name)) == "no damage found\n"
+        verdict = cli.run_ok("verify", str(tmp_path / name)).splitlines()[0]  # since 0.8, omitted rooms follow
+        assert verdict == "no damage found"
         cli.run_ok("restore", str(tmp_path / name), f"--data-dir={tmp_path / name}-restored")
     await asyncio.sleep(MAX_CLOCK_SKEW + 1)  # a restored node rejects requests for a minute
 

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.e2e.backup.test_omitted_rooms import back_up, create_room
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
-from tests.system.compat.releases import PREVIOUS, against, launcher_of
+from tests.system.compat.releases import PREVIOUS, against, launcher_of, version_of
 from unibus.client._admin.admin import measure_backup_rooms
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 
@@ -27,8 +27,10 @@ async def test_old_release_restores_a_complete_and_a_partial_backup(old: Path, t
 
     cli = CliUser(tmp_path / "home", program=old / "unibus")
     for name in ("complete", "partial"):
-        verdict = cli.run_ok("verify", str(tmp_path / name)).splitlines()[0]  # since 0.8, omitted rooms follow
-        assert verdict == "no damage found"
+        expected = "no damage found\n"
+        if name == "partial" and version_of(old) != "0.7.0":  # 0.7.0 does not know that a backup can omit rooms
+            expected += "this backup leaves out the messages, waiting jobs and open alerts of fleet\n"
+        assert cli.run_ok("verify", str(tmp_path / name)) == expected
         cli.run_ok("restore", str(tmp_path / name), f"--data-dir={tmp_path / name}-restored")
     await asyncio.sleep(MAX_CLOCK_SKEW + 1)  # a restored node rejects requests for a minute
 

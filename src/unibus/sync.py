@@ -12,11 +12,9 @@ The messages in `OpenItems` are those of the asyncio API, so reply to such a mes
 # ruff: noqa: SLF001 - the classes of this module share their thread
 
 import asyncio
-import logging
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from contextvars import copy_context
 from dataclasses import dataclass, field, fields
 from datetime import datetime
 from functools import partial, wraps
@@ -31,7 +29,7 @@ from unibus import admin, queues
 from unibus._loop_thread import Executor, LoopThread
 from unibus._util.iterators import fail_after_interrupt
 from unibus._util.tasks import cancel_tasks
-from unibus.client._bots.handlers import call_blocking_handler, pause_timeout
+from unibus.client._bots.handlers import call_in_thread
 from unibus.client._logs.listing import InvalidRoomHandler
 from unibus.client.messages import Payload, SignalPayload, StartPosition
 from unibus.client.spool.spool import spool_totals
@@ -57,7 +55,6 @@ __all__ = [
 ]
 
 _STOP_POLL_INTERVAL = 0.05  # seconds
-_log = logging.getLogger("unibus.client")
 P = ParamSpec("P")
 A = TypeVar("A")
 T = TypeVar("T")
@@ -259,28 +256,15 @@ class Queue(_Wrapper[queues.Queue]):
         Args:
             handler: Called in a thread with each job's message, and returns the reply or None. A thread cannot be
                 cancelled, so after a timeout, `cancel` or a lost lease the handler runs to its end, and its result is
-                dropped. Until then its thread is busy. A job's timeout does not run while the job waits for a thread.
+                dropped. Until then its thread is busy. A worker without a free thread leaves jobs to the others.
             concurrency: The number of threads.
             stop: Once this event is set, take no more jobs, and return when the running jobs have ended.
             **options: See `unibus.queues.Queue.work`.
         """
 
         async def work(threads: Executor) -> None:
-            free_threads = asyncio.Semaphore(max(1, concurrency))
-
             async def call(message: unibus.Message) -> Payload | None:
-                if free_threads.locked():
-                    _log.warning(
-                        "job %s waits for a thread, because an earlier handler still runs after its timeout, "
-                        "cancellation or lost lease: give blocking calls timeouts of their own",
-                        message.position,
-                    )
-                with pause_timeout():
-                    await free_threads.acquire()
-                job = partial(copy_context().run, handler, _message(self, message))
-                running = threads.submit(call_blocking_handler, job)
-                running.add_done_callback(lambda _: self._thread.call_soon(free_threads.release))
-                return await asyncio.wrap_future(running)
+                return await call_in_thread(threads, partial(handler, _message(self, message)))
 
             stopping = asyncio.Event()
             task = asyncio.create_task(self._aio.work(call, concurrency=concurrency, stop=stopping, **options))

@@ -12,7 +12,9 @@ from typing import Any, NoReturn
 import pytest
 
 from tests.support.polling import wait_until
-from unibus import Bot, Message, Request, sync
+from unibus import Bot, Message, Receipt, Request, sync
+from unibus.client._queues.events import QueueEvent, Update
+from unibus.client._queues.log import QueueLog
 from unibus.errors import JobError, RequestDeclinedError
 from unibus.testing import TemporaryBus
 
@@ -159,34 +161,52 @@ def test_blocking_worker(room: sync.Room) -> None:
     worker.result()
 
 
-def test_job_that_waits_for_a_thread_keeps_its_timeout_and_attempts(
-    room: sync.Room, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("ending", ["timeout", "cancel", "repeated claim"])
+def test_worker_without_a_free_thread_leaves_jobs_to_the_others(
+    room: sync.Room, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, ending: str
 ) -> None:
     queue = room.queue("q")
     calls: list[str] = []
     stop = threading.Event()
-    release = {"first": threading.Event(), "second": threading.Event()}
+    release = threading.Event()
+    updates: list[Update] = []
+    send = QueueLog.send
+
+    async def record(log: QueueLog, event: QueueEvent) -> Receipt:
+        if isinstance(event, Update):
+            if ending == "repeated claim" and not updates:  # as after a lost acknowledgement
+                await send(log, event)
+            updates.append(event)
+        return await send(log, event)
 
     def handle(message: sync.Message) -> None:
         calls.append(message.text)
-        assert release[message.text].wait(TIMEOUT)
+        assert release.wait(2 * TIMEOUT)
 
+    monkeypatch.setattr(QueueLog, "send", record)
     first, second = queue.enqueue("first"), queue.enqueue("second")
+    timeout = None if ending == "cancel" else 1
     with ThreadPoolExecutor() as threads:
-        worker = threads.submit(queue.work, handle, attempts=1, handler_timeout=0.2, stop=stop)
+        worker = threads.submit(queue.work, handle, attempts=1, lease=1, handler_timeout=timeout, stop=stop)
         try:
-            wait_until(lambda: queue.job(second).state != "waiting", "the second job's claim", TIMEOUT)
-            time.sleep(0.6)  # three timeouts
-            assert (queue.job(first).state, queue.job(second).state, calls) == ("failed", "running", ["first"])
-            release["first"].set()
-            wait_until(lambda: queue.job(second).state == "failed", "the second job's own timeout", TIMEOUT)
+            wait_until(lambda: calls, "the first job", TIMEOUT)
+            if ending == "cancel":
+                queue.cancel(queue.job(first))
+            wait_until(lambda: "a thread" in caplog.text, "the warning", TIMEOUT)
+            wait_until(lambda: all(job.state != "running" for job in queue.jobs()), "no lease", TIMEOUT)
+            sent = len(updates)
+            time.sleep(1)  # three renewals
+            assert (queue.job(second).state, queue.job(second).attempts, len(updates)) == ("waiting", 0, sent)
+            assert caplog.text.count("takes no jobs until a thread is free") == 1
+            with working(room, Handler().handle):
+                wait_until(lambda: queue.job(second).state == "done", "the other worker", TIMEOUT)
+            release.set()
+            queue.submit("third", timeout=TIMEOUT)
         finally:
             stop.set()
-            for event in release.values():
-                event.set()
+            release.set()
     worker.result()
-    assert calls == ["first", "second"]
-    assert "waits for a thread" in caplog.text
+    assert calls == ["first", "third"]
 
 
 @pytest.mark.parametrize("queue", [None, "q"])

@@ -1,16 +1,19 @@
 """Calls the handlers of bots and queues, so that whatever a handler raises fails only that call."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
-from contextvars import ContextVar
-from typing import TypeVar
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from contextlib import suppress
+from contextvars import ContextVar, copy_context
+from typing import Any, TypeVar
 
 from unibus.errors import JobError, UnibusError
 
 T = TypeVar("T")
 _limit = ContextVar[asyncio.Timeout | None]("limit", default=None)
 is_last_attempt = ContextVar("is_last_attempt", default=False)  # of the job that this task runs
+on_stuck_thread = ContextVar[Callable[[asyncio.Future[Any]], None]]("on_stuck_thread")
+"""Tells the worker of a thread that outlives its attempt. The future is done once the thread is free again."""
 
 
 class HandlerAbortedError(Exception):
@@ -65,7 +68,17 @@ async def _call_with_timeout(call: Callable[[], Awaitable[T]], timeout: float | 
         raise HandlerAbortedError(describe_error(error)) from error
 
 
-def call_blocking_handler(call: Callable[[], T]) -> T:
+async def call_in_thread(threads: Executor, call: Callable[[], T]) -> T:
+    """Run a job's blocking handler. If this call is cancelled, the handler keeps running."""
+    running = threads.submit(copy_context().run, _call_blocking_handler, call)
+    try:
+        return await asyncio.wrap_future(running)
+    finally:
+        if not running.done():
+            on_stuck_thread.get()(asyncio.wrap_future(running))
+
+
+def _call_blocking_handler(call: Callable[[], T]) -> T:
     """Call a handler in a worker thread, and raise only what an asyncio future can pass on."""
     try:
         return call()
@@ -94,19 +107,3 @@ def extend_timeout(seconds: float) -> None:
     if deadline is not None:
         with suppress(RuntimeError):  # the handler has ended, and the caller is a task that it started
             limit.reschedule(deadline + seconds)
-
-
-@contextmanager
-def pause_timeout() -> Iterator[None]:
-    """Stop the timeout of the running handler for the duration of the block."""
-    limit = _limit.get()
-    if limit is None or (deadline := limit.when()) is None:
-        yield
-        return
-    loop = asyncio.get_running_loop()
-    remaining = deadline - loop.time()
-    limit.reschedule(None)
-    try:
-        yield
-    finally:
-        limit.reschedule(loop.time() + remaining)

@@ -15,11 +15,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from unibus._util.tasks import cancel_tasks, wait_first
+from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_first
 from unibus.client._bots.chains import handling
-from unibus.client._bots.handlers import describe_error, is_last_attempt
+from unibus.client._bots.handlers import describe_error, is_last_attempt, on_stuck_thread
 from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
@@ -94,6 +94,7 @@ class Worker:
         self._running: dict[str, asyncio.Task[None]] = {}
         self._messages: dict[str, Message] = {}  # of the running jobs
         self._replying: set[str] = set()  # the running jobs whose handler has returned
+        self._stuck_threads: set[asyncio.Future[Any]] = set()  # blocking handlers whose attempt has ended
         self._done: dict[str, JobRef] = {}
         self._replied: set[str] = set()  # the done jobs whose handler returned a reply
         self._failures: dict[str, Failure] = {}
@@ -113,12 +114,14 @@ class Worker:
 
     async def run(self) -> None:
         """Work until `stop` is set and all results are stored. If cancelled, give the running jobs back."""
+        on_stuck_thread.set(self._on_stuck_thread)
         try:
             self._reconcile()
             await wait_first(self._follow(), retry_outages(self._refill), self._send_updates(), self._watch_stop())
         finally:
             self._leaving = True
             await cancel_tasks(*self._running.values())
+            await cancel_tasks(*self._stuck_threads)  # the threads may outlive the event loop
             with suppress(UnibusError, TimeoutError):  # if the update is not stored, the leases expire instead
                 async with asyncio.timeout(LEAVE_TIMEOUT):
                     await self._queue.send(self._build_update(leave=True))
@@ -243,6 +246,21 @@ class Worker:
             self._leaving = True
         self._reconcile()
 
+    def _on_stuck_thread(self, thread: asyncio.Future[Any]) -> None:
+        self._stuck_threads.add(thread)
+        thread.add_done_callback(self._on_free_thread)
+        if len(self._stuck_threads) >= self._limits.concurrency and not self._leaving:
+            log.warning(
+                "queue %s: this worker takes no jobs until a thread is free, because every handler still runs after "
+                "its timeout, cancellation or lost lease: give blocking calls timeouts of their own",
+                self._queue.name,
+            )
+
+    def _on_free_thread(self, thread: asyncio.Future[Any]) -> None:
+        retrieve_exception(thread)
+        self._stuck_threads.remove(thread)
+        self._changed.set()
+
     async def _run_job(self, job: ClaimedJob, message: Message | None) -> None:
         label = f"job {Position(*job.place)} in {self._queue.session.log.name}"
         if message is None:
@@ -282,6 +300,8 @@ class Worker:
             return _refuse(job, label, message.sender_id, verdict.reason)
         if isinstance(verdict, Skip):
             return None
+        if len(self._running) + len(self._stuck_threads) > self._limits.concurrency:  # a repeated claim won extra jobs
+            return Failure(id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=job.error, delay=0)
         is_last_attempt.set(attempts >= limit)
         try:
             with handling(message):
@@ -359,7 +379,8 @@ class Worker:
     def _count_free(self) -> int:
         unfinished = self._state.held_by(self._id).keys() - self._done.keys() - self._failures.keys()
         busy = unfinished | {key for key, task in self._running.items() if not task.done()}
-        return 0 if self._stop.is_set() or self._is_behind else max(0, self._limits.concurrency - len(busy))
+        free = self._limits.concurrency - len(busy) - len(self._stuck_threads)
+        return 0 if self._stop.is_set() or self._is_behind else max(0, free)
 
     def _build_update(self, **fields: object) -> Update:
         results = {

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from unibus import profiles as profiles
     from unibus import queues as queues
     from unibus import sync as sync
+    from unibus._run_worker import run_worker as run_worker
     from unibus.client._attention.alerts import AlertState as AlertState
     from unibus.client._attention.asker import Decision as Decision
     from unibus.client._attention.checks import CheckState as CheckState
@@ -58,6 +59,7 @@ else:
         __name__,
         {
             "unibus": "admin errors profiles queues sync",
+            "unibus._run_worker": "run_worker",
             "unibus.client._attention.alerts": "AlertState",
             "unibus.client._attention.asker": "Decision",
             "unibus.client._attention.checks": "CheckState",

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from unibus.client.setup.join import redeem_token
     from unibus.client.setup.provisioning import ensure_member, ensure_room, ensure_user
     from unibus.client.spool.spool import SpoolTotals, observe_spool_room, pipe_to_spool, spool_totals
+    from unibus.client.worker_process import work_until_signal
     from unibus.crypto.identity import IdentityKeys
     from unibus.crypto.invites import DecodedToken, read_token
     from unibus.crypto.recovery import read_recovery_code
@@ -85,6 +86,7 @@ else:
             "unibus.client._config.profiles": (
                 "draft_profile known_node_urls profile_to_json resolve_profile tls_context_for"
             ),
+            "unibus.client.worker_process": "work_until_signal",
             "unibus.crypto.identity": "IdentityKeys",
             "unibus.crypto.invites": "DecodedToken read_token",
             "unibus.crypto.recovery": "read_recovery_code",

@@ -59,6 +59,7 @@ P = ParamSpec("P")
 A = TypeVar("A")
 T = TypeVar("T")
 R = TypeVar("R")
+_Run = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
 class _Wrapper(Generic[A]):
@@ -137,7 +138,7 @@ def _values(value: "unibus.Message | unibus.Request") -> list[Any]:
 class Message(unibus.Message):
     """A `unibus.Message` whose methods block."""
 
-    _thread: LoopThread | None = field(default=None, repr=False, compare=False)
+    _run: _Run | None = field(default=None, repr=False, compare=False)
 
     def __reduce__(self) -> tuple[object, ...]:
         return Message, unibus.Message.__reduce__(self)[1]
@@ -146,16 +147,16 @@ class Message(unibus.Message):
         self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[unibus.SendOptions]
     ) -> unibus.Receipt:
         """Send a message to the same room, with `reply_to` set to this message; see `unibus.Message.reply`."""
-        return self._connected().run(unibus.Message.reply(self, data, idempotency_key=idempotency_key, **options))
+        return self._call(unibus.Message.reply, data, idempotency_key=idempotency_key, **options)
 
     def delete(self, *, whole_frame: bool = False) -> int:  # type: ignore[override]  # it blocks
         """Delete this message and its attachment for everyone; see `unibus.Message.delete`."""
-        return self._connected().run(unibus.Message.delete(self, whole_frame=whole_frame))
+        return self._call(unibus.Message.delete, whole_frame=whole_frame)
 
-    def _connected(self) -> LoopThread:
-        if self._thread is None:
+    def _call(self, method: Callable[..., Coroutine[Any, Any, T]], *args: object, **kwargs: object) -> T:
+        if self._run is None:
             raise InvalidInputError("a copied message has no connection: pass it to room.send or room.delete_message")
-        return self._thread
+        return cast("T", self._run(method(self, *args, **kwargs)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,7 +299,12 @@ class Queue(_Wrapper[queues.Queue]):
 
 
 def _message(source: _Wrapper[Any], message: unibus.Message) -> Message:
-    values: list[Any] = [*_values(message), source._thread]
+    return to_blocking_message(message, source._thread.run)
+
+
+def to_blocking_message(message: unibus.Message, run: _Run) -> Message:
+    """Copy a message. The copy's methods pass their coroutines to `run`. Internal."""
+    values: list[Any] = [*_values(message), run]
     return Message(*values)
 
 

@@ -1,17 +1,12 @@
 """`unibus work`: run a command for each job of a queue."""
 
-import asyncio
 import shutil
-import signal
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 
 import click
 
-import unibus
-from unibus._util.sd_notify import extend_stop_timeout
+from unibus import _facade
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note
 from unibus.cli.rooms.job_process import run_job
@@ -105,62 +100,21 @@ def command(
     """
     if shutil.which(arguments[0]) is None:
         raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
-    stop = asyncio.Event()
-    start = None if since is None else parse_since(since, datetime.now(UTC))
-    if start == "now":  # not whenever the bus becomes reachable
-        start = datetime.now(UTC)
-    max_seconds = None if max_age is None else parse_duration(max_age)
-    is_ready = False
-
-    def on_ready() -> None:
-        nonlocal is_ready
-        is_ready = True
-        print_note(f"working on queue {queue} in {room}")
-
-    async def work() -> None:
-        nonlocal is_ready
-        is_ready = False
-        async with cli.connect(bot=True) as client:
-            target = await client.room(room)
-            await target.queue(queue, workers=workers).work(
-                partial(run_job, arguments, target),
-                concurrency=concurrency,
-                attempts=attempts,
-                backoff=backoff,
-                lease=lease,
-                handler_timeout=timeout,
-                since=start,
-                allow=allow or None,
-                max_age=max_seconds,
-                stop=stop,
-                on_ready=on_ready,
-            )
-
-    run(_run_until_signal(work, stop, lambda: is_ready, shutdown_timeout))
-
-
-async def _run_until_signal(
-    work: Callable[[], Awaitable[None]], stop: asyncio.Event, is_ready: Callable[[], bool], shutdown_timeout: float
-) -> None:
-    loop = asyncio.get_running_loop()
-    task = asyncio.create_task(unibus.retry_outages(work))
-
-    def interrupt() -> None:
-        if not task.cancelling():
-            print_note("stopping now: unfinished jobs go back to the queue")
-            task.cancel()
-
-    def shut_down() -> None:
-        if stop.is_set() or not is_ready():
-            interrupt()
-            return
-        stop.set()
-        extend_stop_timeout(shutdown_timeout)
-        print_note(f"stopping: running jobs get {shutdown_timeout:g} s to finish, or until a second signal")
-        loop.call_later(shutdown_timeout, interrupt)
-
-    with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
-        for signum in (signal.SIGINT, signal.SIGTERM):
-            loop.add_signal_handler(signum, shut_down)
-    with suppress(asyncio.CancelledError):
-        await task
+    work = _facade.work_until_signal(
+        partial(cli.connect, bot=True),
+        room,
+        queue,
+        partial(run_job, arguments),
+        workers=workers,
+        shutdown_timeout=shutdown_timeout,
+        note=print_note,
+        concurrency=concurrency,
+        attempts=attempts,
+        backoff=backoff,
+        lease=lease,
+        handler_timeout=timeout,
+        since=None if since is None else parse_since(since, datetime.now(UTC)),
+        allow=allow or None,
+        max_age=None if max_age is None else parse_duration(max_age),
+    )
+    run(work)

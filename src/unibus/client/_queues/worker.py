@@ -309,27 +309,29 @@ class Worker:
                     self._replying.add(job.id)
                     await self._steps.reply(message, reply)
         except Exception as error:  # noqa: BLE001 - the handler's failure becomes the job's
-            if isinstance(outage := find_outage(error), RollbackError):
-                raise outage from None
-            if outage is not None:
-                wait = max(OUTAGE_DELAY, getattr(outage, "retry_after", None) or 0)
-                text = shorten_error(outage.message)
-                outage_log().warn(
-                    outage,
-                    f"{label} was interrupted by an outage: {text}; retrying in {wait:g} s without using an attempt",
-                )
-                return Failure(
-                    id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait
-                )
-            self._explain_retry_after(error)
-            final = isinstance(error, JobError) and not error.retry
-            delay = None if final else retry_delay(attempts, limit, self._limits.backoff)
-            expected = isinstance(error, UnibusError)
-            text = shorten_error(describe_error(error))
-            outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
-            log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=not expected)
-            return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)
+            return self._handle_error(job, message, label, error)
         return None
+
+    def _handle_error(self, job: ClaimedJob, message: Message, label: str, error: Exception) -> Failure:
+        attempts = job.attempts
+        if isinstance(outage := find_outage(error), RollbackError):
+            raise outage from None
+        if outage is not None:
+            wait = max(OUTAGE_DELAY, getattr(outage, "retry_after", None) or 0)
+            text = shorten_error(outage.message)
+            outage_log().warn(
+                outage,
+                f"{label} was interrupted by an outage: {text}; retrying in {wait:g} s without using an attempt",
+            )
+            return Failure(id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait)
+        self._explain_retry_after(error)
+        final = isinstance(error, JobError) and not error.retry
+        delay = None if final else retry_delay(attempts, self._limits.attempts, self._limits.backoff)
+        traceback = None if isinstance(error, UnibusError) else error
+        text = shorten_error(describe_error(error))
+        outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
+        log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=traceback)
+        return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)
 
     def _explain_retry_after(self, error: Exception) -> None:
         if isinstance(error, JobError) and "retry_after" in error.extra and not self._has_explained_retry_after:

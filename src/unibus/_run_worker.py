@@ -1,0 +1,129 @@
+"""`run_worker`: the main program of a worker whose handler is a Python function."""
+
+import asyncio
+import inspect
+import logging
+import os
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Unpack
+
+from unibus._util.tasks import running_loop
+from unibus.client._bots.handlers import call_in_thread
+from unibus.client._config.profiles import Profile
+from unibus.client.client import connect
+from unibus.client.messages import Message, Payload
+from unibus.client.room import Room
+from unibus.client.worker_process import work_until_signal
+from unibus.errors import InvalidInputError, UnibusError
+from unibus.sync import Message as BlockingMessage
+from unibus.sync import WorkOptions, to_blocking_message
+
+EXIT_TIMEOUT = 2.0  # seconds that the handlers' threads may outlive the worker
+MAX_SHUTDOWN_TIMEOUT = 604_800  # seconds
+
+log = logging.getLogger("unibus.client")
+
+
+def run_worker(
+    room: str,
+    queue: str,
+    handler: Callable[[Message], Awaitable[Payload | None]] | Callable[[BlockingMessage], Payload | None],
+    *,
+    workers: Sequence[str] = (),
+    concurrency: int = 1,
+    shutdown_timeout: float = 300.0,
+    profile: Profile | str | None = None,
+    **options: Unpack[WorkOptions],
+) -> None:
+    """Run a queue's jobs until SIGTERM or Ctrl-C, as a worker's whole main program. Provisional.
+
+        unibus.run_worker("shop", "orders", pack, concurrency=4)
+
+    Like `unibus work`, the worker waits out any outage, and marks its messages as a bot's. It logs to standard error
+    unless logging is already configured. If a handler's thread still runs two seconds after the worker has stopped,
+    the process ends at once, without calling `atexit` functions.
+
+    Args:
+        room: The room's name or id.
+        queue: The queue's name.
+        handler: Called with each job's message, and returns the reply or None. An async function gets a `Message`.
+            A blocking function runs in a thread, and gets a `unibus.sync.Message`.
+        workers: The handles of all users who run workers, as for `Room.queue`. Defaults to this user.
+        concurrency: How many jobs run at once.
+        shutdown_timeout: Seconds that running jobs get to finish after a signal. After that time or a second signal,
+            the jobs go back to the queue.
+        profile: A profile or its name. Defaults to the environment and the current profile.
+        **options: See `unibus.queues.Queue.work`.
+
+    Raises:
+        InvalidInputError: `shutdown_timeout` is out of range, or the caller is a coroutine or not the main thread.
+        SystemExit: With a one-line message, if the worker cannot continue.
+    """
+    if running_loop() is not None or threading.current_thread() is not threading.main_thread():
+        raise InvalidInputError("run_worker needs the main thread, without a running event loop: use Queue.work here")
+    if not 0 <= shutdown_timeout <= MAX_SHUTDOWN_TIMEOUT:
+        raise InvalidInputError(f"shutdown_timeout must be between 0 and 604,800, got {shutdown_timeout}")
+    _enable_logging()
+    earlier_threads = set(threading.enumerate())
+    threads = ThreadPoolExecutor(max(1, concurrency), "unibus job")
+    work = work_until_signal(
+        partial(connect, profile=profile, bot=True),
+        room,
+        queue,
+        partial(_call, handler, threads),
+        workers=workers,
+        shutdown_timeout=shutdown_timeout,
+        note=log.info,
+        concurrency=concurrency,
+        **options,
+    )
+    with suppress(KeyboardInterrupt), asyncio.Runner() as runner:  # closing the runner waits for `asyncio.to_thread`
+        try:
+            runner.run(work)
+        except UnibusError as error:
+            sys.exit(f"{queue}: {error.message}")
+        finally:
+            threads.shutdown(wait=False)
+            new_threads = set(threading.enumerate()) - earlier_threads
+            timer = threading.Timer(EXIT_TIMEOUT, _exit_if_running, (new_threads, sys.exception()))
+            timer.daemon = True
+            timer.start()
+
+
+def _enable_logging() -> None:
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    for name in list(logging.root.manager.loggerDict):
+        if name.partition(".")[0] == "unibus":
+            logging.getLogger(name).disabled = False  # by default, Django's LOGGING disables all existing loggers
+
+
+async def _call(handler: Callable[[Any], Any], threads: Executor, _room: Room, message: Message) -> Any:
+    if inspect.iscoroutinefunction(handler):
+        return await handler(message)
+    blocking = to_blocking_message(message, partial(_run_in_loop, asyncio.get_running_loop()))
+    result = await call_in_thread(threads, partial(handler, blocking))
+    # Behind an ordinary decorator, an async function looks like a blocking one until it is called.
+    return await result if inspect.isawaitable(result) else result
+
+
+def _run_in_loop(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    if running_loop() is loop:  # the caller is a decorated async function, which awaits the result
+        return coroutine
+    return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+
+
+def _exit_if_running(threads: set[threading.Thread], error: BaseException | None) -> None:
+    """End the process, because Python would wait for handlers whose jobs are already back in the queue."""
+    if any(thread.is_alive() and not thread.daemon for thread in threads):
+        has_failed = error is not None and not isinstance(error, KeyboardInterrupt)
+        if has_failed:
+            log.error("%s", error)
+        log.warning("exiting, although a handler's thread is still running")
+        with suppress(OSError, ValueError):
+            sys.stdout.flush()
+        os._exit(int(has_failed))

@@ -1,0 +1,137 @@
+"""`run_worker` as the main program of a real process."""
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import unibus
+from tests.support.polling import wait_until
+from unibus.errors import InvalidInputError, JobError
+from unibus.testing import TemporaryBus
+
+pytestmark = pytest.mark.changes_bus
+
+TIMEOUT = 30
+PROGRAM = """
+import asyncio, functools, logging.config, sys, time
+import unibus.sync
+
+async def coroutine(job):
+    await job.reply("progress")
+    return job.text.upper()
+
+def blocking(job):
+    job.reply("progress")
+    return job.text.upper()
+
+def decorated(job):
+    return coroutine(job)
+
+@functools.wraps(coroutine)
+def wrapped(job):
+    return coroutine(job)
+
+def sleep(job):
+    job.reply("progress")
+    time.sleep(float(job.text))
+    return "slept"
+
+async def sleep_in_thread(job):
+    await job.reply("progress")
+    await asyncio.to_thread(time.sleep, float(job.text))
+
+logging.config.dictConfig({"version": 1})  # disables the existing loggers, as Django's LOGGING does
+handler, room, timeout = sys.argv[1:]
+unibus.run_worker(room, "q", globals()[handler], attempts=1, shutdown_timeout=float(timeout))
+"""
+Start = Callable[..., "subprocess.Popen[bytes]"]
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Path:
+    return tmp_path / "worker.log"
+
+
+@pytest.fixture
+def start(bus: TemporaryBus, log: Path) -> Iterator[Start]:
+    processes = []
+
+    def start(handler: str, room: str = "ops", timeout: float = TIMEOUT, **variables: str) -> "subprocess.Popen[bytes]":
+        variables |= {"UNIBUS_URL": bus.url, "UNIBUS_IDENTITY": str(bus.profile("alice").identity)}
+        with log.open("w") as stderr:
+            command = [sys.executable, "-c", PROGRAM, handler, room, str(timeout)]
+            processes.append(subprocess.Popen(command, env=os.environ | variables, stderr=stderr))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.kill()
+        process.wait()
+
+
+def wait_for_progress(bus: TemporaryBus) -> unibus.Message:
+    return next(message for message in bus.room.messages("start", timeout=TIMEOUT) if message.text == "progress")
+
+
+@pytest.mark.parametrize("handler", ["coroutine", "blocking", "decorated", "wrapped"])
+def test_each_kind_of_handler_replies_as_a_bot(bus: TemporaryBus, start: Start, handler: str) -> None:
+    worker = start(handler)
+    reply = bus.room.queue("q").submit("tea", timeout=TIMEOUT)
+    assert reply is not None
+    assert (reply.text, reply.bot, wait_for_progress(bus).bot) == ("TEA", True, True)
+    worker.send_signal(signal.SIGINT)
+    assert worker.wait(TIMEOUT) == 0
+
+
+def test_signal_lets_the_job_finish_and_tells_systemd(bus: TemporaryBus, start: Start) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0unibus-test-{os.getpid()}")
+        systemd.settimeout(TIMEOUT)
+        worker = start("sleep", NOTIFY_SOCKET=f"@unibus-test-{os.getpid()}")
+        job = bus.room.queue("q").enqueue("1")
+        wait_for_progress(bus)
+        worker.terminate()
+        assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=60000000"
+    assert worker.wait(TIMEOUT) == 0
+    assert bus.room.queue("q").job(job).state == "done"
+
+
+@pytest.mark.parametrize("handler", ["sleep", "sleep_in_thread"])
+def test_process_ends_although_a_thread_hangs(bus: TemporaryBus, start: Start, log: Path, handler: str) -> None:
+    worker = start(handler, timeout=0.1)
+    bus.room.queue("q").enqueue("1000")
+    wait_for_progress(bus)
+    worker.terminate()
+    assert worker.wait(TIMEOUT) == 0
+    assert [(job.state, job.attempts) for job in bus.room.queue("q").jobs()] == [("waiting", 0)]
+    assert "a handler's thread is still running" in log.read_text()
+
+
+def test_waits_for_the_bus_and_logs_despite_disabled_loggers(bus: TemporaryBus, start: Start, log: Path) -> None:
+    bus.stop()
+    start("sleep")
+    wait_until(lambda: "retrying" in log.read_text(), "the outage's warning", 2 * TIMEOUT)
+    bus.start()
+    with pytest.raises(JobError, match="ValueError"):
+        bus.room.queue("q").submit("no number", timeout=TIMEOUT)
+    assert "giving up" in log.read_text()
+
+
+def test_wrong_room_ends_with_one_line(start: Start, log: Path) -> None:
+    assert start("blocking", room="missing").wait(TIMEOUT) == 1
+    [line] = log.read_text().splitlines()
+    assert "missing" in line
+
+
+async def test_refuses_an_event_loop_and_other_threads() -> None:
+    with pytest.raises(InvalidInputError, match=r"use Queue\.work"):
+        unibus.run_worker("ops", "q", print)
+    with pytest.raises(InvalidInputError, match=r"use Queue\.work"):
+        await asyncio.to_thread(unibus.run_worker, "ops", "q", print)

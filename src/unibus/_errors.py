@@ -16,10 +16,12 @@ from unibus.errors import (
     ForbiddenError,
     FrameMissingError,
     InvalidInputError,
+    JobError,
     LimitReachedError,
     NotFoundError,
     QuotaExceededError,
     RateLimitedError,
+    ReplyTimeoutError,
     RollbackError,
     TooLargeError,
     UnavailableError,
@@ -62,6 +64,14 @@ class NameInvalidError(MalformedRecordError):
 
     code = "name-invalid"
     title = "Invalid Name"
+
+
+class InvalidPayloadError(InvalidInputError, JobError):
+    """A payload does not fit the reader's model. Another attempt at its job would fail too."""
+
+
+class RequestNotSentError(ReplyTimeoutError, UnavailableError):
+    """A request timed out before it was sent, so it is safe to repeat."""
 
 
 class UriTooLongError(InvalidInputError):

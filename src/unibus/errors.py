@@ -35,6 +35,7 @@ __all__ = [
     "UnavailableError",
     "UnibusError",
     "UnknownUserError",
+    "UnlistedWorkersError",
     "UpgradeRequiredError",
     "VerificationError",
     "WrongUrlError",
@@ -135,6 +136,10 @@ class NotFoundError(AccessError):
     code = "not-found"
     title = "Not Found"
     _default_remedy = Remedy.CHECK_NAME
+
+
+class UnlistedWorkersError(NotFoundError):
+    """A queue has had workers, but none that was given to `Room.queue`. Correct `workers`. Provisional."""
 
 
 class UnavailableError(UnibusError):

@@ -776,7 +776,7 @@ class Room:
             The reply's payload, decrypted and verified. Parse JSON with `json.loads` or `model_validate_json`.
 
         Raises:
-            ReplyTimeoutError: No reply arrived in time.
+            ReplyTimeoutError: No reply arrived in time. If nothing was sent, this is also an `UnavailableError`.
             NoRespondersError: The member is not listening.
             RequestDeclinedError: The member declined, or does not handle requests.
             NotFoundError: The room has no such member.

@@ -11,11 +11,11 @@ from typing import Any, NoReturn
 
 import pytest
 
-from tests.support.polling import wait_until
+from tests.support.polling import eventually, wait_until
 from unibus import Bot, Message, Receipt, Request, sync
 from unibus.client._queues.events import QueueEvent, Update
 from unibus.client._queues.log import QueueLog
-from unibus.errors import JobError, RequestDeclinedError
+from unibus.errors import JobError, ReplyTimeoutError, RequestDeclinedError, UnavailableError
 from unibus.testing import TemporaryBus
 
 pytestmark = pytest.mark.changes_bus
@@ -283,3 +283,46 @@ def test_handler_that_blocks_the_loop_keeps_its_result(
             wait_until(lambda: not list(room.queue("q").jobs()), "the job's result", TIMEOUT)
     assert [message.text for message in room.history()] == ["job", "finished"]
     assert "blocked the event loop" in caplog.text
+
+
+def test_bot_keeps_a_message_whose_request_was_never_sent(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = Bot()
+    started = threading.Event()
+    errors: list[Exception] = []
+
+    @bot.on_message
+    async def ask(message: Message) -> None:
+        if errors:
+            await message.reply("handled again")
+            return
+        target = await bot.client.room(room.id)
+        started.set()
+        await eventually(lambda: bot.client.connection_error)
+        try:
+            await target.request("alice", "ping", timeout=0.2)
+        except ReplyTimeoutError as error:
+            errors.append(error)
+            raise
+
+    with bus.run_bot(bot, handle):
+        sent = room.send("question")
+        assert started.wait(TIMEOUT)
+        bus.stop()
+        [error] = wait_until(lambda: errors, "the request's timeout", TIMEOUT)
+        bus.start()
+        assert isinstance(error, UnavailableError)
+        assert error.code == "reply-timeout"
+        assert next(room.messages(sent, timeout=2 * TIMEOUT)).text == "handled again"
+
+
+def test_request_that_was_sent_is_no_outage(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = Bot(shutdown_timeout=0)
+    received = threading.Event()
+
+    @bot.on_request
+    async def ignore(_request: Request) -> None:
+        received.set()
+
+    with bus.run_bot(bot, handle), pytest.raises(ReplyTimeoutError) as raised:
+        room.request(handle, "ping", timeout=3)
+    assert isinstance(raised.value, UnavailableError) != received.is_set()

@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.clocks import SteppedClock
 from tests.support.polling import eventually
-from unibus import Bot, Message, Request, Room, connect, sync
+from unibus import Bot, Message, Request, Room, connect, errors, sync
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._config.identity_file import new_identity
@@ -304,6 +304,119 @@ async def test_job_is_cancelled_when_its_lease_is_lost(open_as: Open, handle: st
         await forge(room, Update(worker="other", lease=3600, count=1, reclaim=((sent.id, 1),)))
         await room.send("next")
         await handler.wait_for("next")
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_second_run_ends_although_the_first_worker_finishes(
+    open_as: Open, handle: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, fails: bool
+) -> None:
+    monkeypatch.setattr(worker, "LOST_LEASE_GRACE", 0)
+    room, handler = await open_as(handle), Recorder()
+    ended = []
+
+    async def rewrite(message: Message) -> str:
+        await handler(message)
+        ended.append(message.text)
+        if fails and message.text == "block":
+            raise BrokerUnavailableError
+        return f"did {message.text}"
+
+    sent = await room.send("block")
+    ref = (sent.id, (sent.sequence, sent.offset))
+    await forge(room, Update(worker="slow", lease=0.1, count=1, claim=(ref,)))
+    async with working(room.queue("q"), rewrite, concurrency=2):
+        await handler.wait_for("block")
+        await forge(room, Update(worker="slow", lease=0.1, done=(ref,)))
+        await room.queue("q").submit("during")
+        handler.unblock.set()
+        await room.queue("q").submit("after")
+    assert ended == ["during", "block", "after"]
+    assert "did block" not in [message.text for message in await room.history()]
+    assert len(errors_in(caplog)) == fails
+
+
+@pytest.mark.parametrize("ending", ["done", "purge"])
+async def test_waking_worker_is_stopped_although_its_job_has_ended(open_as: Open, handle: str, ending: str) -> None:
+    room, handler = await open_as(handle), Recorder()
+    sent = await room.send("block")
+    place = (sent.sequence, sent.offset)
+    events: list[QueueEvent] = [Update(worker="other", lease=3600, count=1, reclaim=((sent.id, 1),))]
+    if ending == "done":
+        events.append(Update(worker="other", lease=3600, done=((sent.id, place),)))
+    else:
+        events += [Update(worker="other", lease=3600, leave=True), Purge(waiting=place)]
+    async with working(room.queue("q"), handler):
+        await handler.wait_for("block")
+        await asyncio.gather(*(forge(room, event) for event in events))  # in one frame, so it reads them at once
+        await room.queue("q").submit("next", timeout=TIMEOUT)
+
+
+def errors_in(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
+
+
+async def test_each_way_to_fail_for_good_logs_one_error(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    room = await open_as(handle)
+    sent = await room.send("abandoned")
+    await forge(room, Update(worker="dead", lease=0.1, count=1, claim=((sent.id, (sent.sequence, sent.offset)),)))
+    await forge(room, Update(worker="dead-too", lease=0.1, count=1, reclaim=((sent.id, 1),)))
+    await room.send("fail")
+    await (await open_as("bob")).send("not allowed")
+    async with working(room.queue("q"), Recorder(), attempts=2, backoff=0, allow=[handle]):
+        await wait_for_jobs(room.queue("q"), ["failed"] * 3)
+    lines = errors_in(caplog)
+    assert [sum(cause in line for line in lines) for cause in ("worker died", "no luck", "rejecting")] == [1, 1, 1]
+
+
+async def test_fifth_stop_fails_a_job_until_it_is_retried(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue, handler = (await open_as(handle)).queue("q"), Recorder()
+    senders_queue = (await open_as("bob")).queue("q", workers=[handle])
+    await senders_queue.enqueue("block")
+    for count in range(1, 6):
+        async with working(queue, handler, attempts=1):
+            await handler.wait_for("block", count)
+    async with working(queue, handler, attempts=1):
+        await queue.submit("next", timeout=TIMEOUT / 6)
+        (job,) = await wait_for_jobs(senders_queue, ["failed"])
+        assert "stopped 5 times" in str(job.error)
+        assert len(errors_in(caplog)) == 1
+        await senders_queue.retry(job)
+        await handler.wait_for("block", 6)
+    async with working(queue, handler, attempts=1):
+        await handler.wait_for("block", 7)
+
+
+@pytest.mark.parametrize("has_died", [False, True])
+async def test_job_keeps_its_error_when_its_workers_change(open_as: Open, handle: str, has_died: bool) -> None:
+    room = await open_as(handle)
+    sent = await room.send("job")
+    failure = Failure(id=sent.id, sender="", attempts=1, error="disk full", delay=0)
+    await forge(room, Update(worker="patient", lease=30, count=1, claim=((sent.id, (sent.sequence, sent.offset)),)))
+    await forge(room, Update(worker="patient", lease=30, failed=(failure,)))
+    if has_died:
+        await forge(room, Update(worker="dead", lease=0.1, count=1, reclaim=((sent.id, 2),)))
+    async with working(room.queue("q"), Recorder(), attempts=1):
+        (job,) = await wait_for_jobs(room.queue("q"), ["failed"])
+    assert job.error == ("its worker died or lost the lease; earlier: disk full" if has_died else "disk full")
+
+
+async def test_unlisted_workers_do_not_pass_for_a_missing_job(open_as: Open, handle: str) -> None:
+    queue = (await open_as("bob")).queue("q")
+    job_id = await queue.enqueue("job")
+    assert (await queue.job(job_id)).state == "waiting"
+    async with working((await open_as(handle)).queue("q"), Recorder()):
+        with pytest.raises(NotFoundError, match=f"if you trust {handle}") as early:
+            await wait_for_state(queue, job_id, "done")
+        with pytest.raises(NotFoundError) as late:
+            await (await open_as("alice")).queue("q").job(job_id)
+        with pytest.raises(NotFoundError) as missing:
+            await (await open_as("alice")).queue("q", workers=[handle]).job(f"9{job_id}")
+    assert (early.type, late.type, missing.type) == (errors.UnlistedWorkersError,) * 2 + (NotFoundError,)
+    assert late.value.code == "not-found"
 
 
 async def test_a_member_cannot_finish_hold_or_skip_jobs(

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from unibus.client._queues.events import ClaimedJob, Failure, Purge, Snapshot, Update, encode_event, shorten_error
-from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, RECONNECT_TIME, QueueState, retry_delay
+from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, MAX_STOPS, RECONNECT_TIME, QueueState, retry_delay
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.model.numbering import MAX_NUMBER
 
@@ -117,9 +117,23 @@ def test_largest_checkpoint_fits_in_a_frame() -> None:
     assert len(claimed(MAX_ACTIVE + 1).active) == MAX_ACTIVE
     error = shorten_error('"\N{COLLISION SYMBOL}\0' * 500)
     job = ClaimedJob(f"{'f' * 40}-4095", (MAX_NUMBER, 4095), 10**6, 10**9, "w" * 40, 1 / 3, "U" * 56, error)
-    active, erased = (replace(job, confirmed=True),) * MAX_ACTIVE, (MAX_NUMBER, "h" * 32)
-    snapshot = Snapshot(active=active, failed=(job,) * MAX_FAILED, devices=("U" * 56,) * 200, erased=erased)
+    job = replace(job, confirmed=True, stops=MAX_STOPS)
+    state = QueueState(Snapshot(active=(job,)), 0)
+    last = Failure(id=job.id, sender=job.sender, attempts=job.attempts, error=error)
+    state.apply(Update(worker=job.worker, lease=30, failed=(last,)), 0)
+    failed, erased = (state.failed[job.id],) * MAX_FAILED, (MAX_NUMBER, "h" * 32)
+    snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=failed, devices=("U" * 56,) * 200, erased=erased)
     assert len(encode_event("q" * 32, snapshot)) < MAX_MESSAGE_BYTES
+
+
+@pytest.mark.parametrize(("revoked", "stops"), [(False, MAX_STOPS), (True, 0)])
+def test_stops_are_counted_apart_from_attempts(revoked: bool, stops: int) -> None:
+    state = claimed()
+    for _ in range(2 * MAX_STOPS):
+        state.apply(Update(worker="a", lease=30, leave=True), 0, revoked=revoked)
+        state.apply(Update(worker="a", lease=30, count=1, reclaim=((IDS[0], state.active[IDS[0]].revision),)), 0)
+    [job] = Snapshot.model_validate_json(state.snapshot().model_dump_json()).active
+    assert (job.attempts, job.stops) == (1, stops)
 
 
 _ids = st.lists(st.sampled_from(IDS[:4]), max_size=2).map(tuple)

@@ -36,7 +36,7 @@ from unibus.client.messages import (
     queue_of,
 )
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import BusRestoredError, InvalidInputError, NotFoundError
+from unibus.errors import BusRestoredError, InvalidInputError, NotFoundError, UnlistedWorkersError
 from unibus.model.names import HANDLE
 from unibus.model.numbering import MAX_NUMBER
 
@@ -317,7 +317,8 @@ class QueueLog:
         elif erased := self.find_erased(range(MAX_NUMBER)):
             number, deleted_by = erased
             hint += f"; {deleted_by} deleted frame {number}, which may have held its events"
-        return NotFoundError(f"{self.session.log.name} has no queue {self.name!r} that is run by {workers}: {hint}")
+        error = UnlistedWorkersError if strangers else NotFoundError
+        return error(f"{self.session.log.name} has no queue {self.name!r} that is run by {workers}: {hint}")
 
     async def find_queues(self) -> dict[str, list[str]]:
         """Return the names of all the room's queues, each with the handles that have worked on it."""

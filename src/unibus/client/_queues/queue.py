@@ -190,8 +190,8 @@ class Queue:
                 result is gone. The message says why.
             ReplyTimeoutError: The job did not end in time. It stays in the queue, unless a worker who is missing from
                 `workers` has run it. The message names such workers.
-            NotFoundError: The queue has had workers, but none of them is in the `workers` given to `Room.queue`.
-                Nothing was sent.
+            UnlistedWorkersError: The queue has had workers, but none of them is in the `workers` given to
+                `Room.queue`. Nothing was sent.
             BusRestoredError: The bus lost messages meanwhile, so the job may be gone.
             InvalidInputError: A user who runs the queue's workers passed `reply_to`.
         """
@@ -238,7 +238,9 @@ class Queue:
 
         Raises:
             NotFoundError: The id is malformed, unknown or another queue's, or the job was cancelled, purged or removed
-                by retention. Or the queue has had workers, but none of them is in `workers`.
+                by retention.
+            UnlistedWorkersError: The queue has had workers, but none of them is in `workers`. This is a
+                `NotFoundError` too, so catch it first.
             UnavailableError: The room could not be read in time, as during an outage.
         """
         receipt = parse_job_id(job_id)

@@ -94,6 +94,8 @@ class ResultReader:
             self._check_running()
             message = (await queue.fetch_frame(job.sequence)).get(job.id)
             self._check_running()
+            if queue.strangers and not self._has_worker:  # they began to work after this reader had started
+                raise queue.not_found()
             if message is None or not (queue.is_job(message) and is_for_queue(message, queue.name)):
                 raise NotFoundError(
                     f"queue {queue.name} has no job {job} with this id: check the id and the queue's name; "

@@ -17,6 +17,8 @@ MAX_ACTIVE = 1000
 """Jobs that are running or waiting for a retry. At this number, new jobs wait."""
 MAX_FAILED = 1000
 """Failed jobs in a checkpoint. Others are evicted, and found again by reading all events."""
+MAX_STOPS = 5
+"""A job fails once this many stops have interrupted it, because it may be stopping its own worker."""
 MAX_RETRY_DELAY = 300.0  # seconds
 RECONNECT_TIME = 15.0  # seconds that a worker may need to renew its leases after an outage
 _SPARE_CANDIDATES = 8
@@ -151,6 +153,8 @@ class QueueState:
         if update.leave:
             for job in self.held_by(update.worker).values():
                 job.attempts = max(0, job.attempts - 1)
+                if not revoked:
+                    job.stops = min(job.stops + 1, MAX_STOPS)
                 self._assign(job, "", 0.0, now)
 
     def retry(self, job_ids: Iterable[str], now: float, *, only_from: str | None = None) -> None:
@@ -246,6 +250,7 @@ class QueueState:
             self._remove(job.id)
             self.failed[job.id] = job
             job.confirmed = False  # checkpoints omit default values, and have no space for this flag on failed jobs
+            job.stops = 0  # likewise, and a retry begins a new count
             if len(self.failed) > MAX_FAILED:  # one sender's failures must not push out everyone else's
                 [(sender, _)] = Counter(item.sender for item in self.failed.values()).most_common(1)
                 oldest = self.failed.pop(next(item.id for item in self.failed.values() if item.sender == sender))

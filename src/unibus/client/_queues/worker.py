@@ -5,6 +5,7 @@ until the state reflects it, so neither a failed send nor a slow reader makes a 
 """
 
 import asyncio
+import logging
 import os
 import random
 import secrets
@@ -23,7 +24,7 @@ from unibus.client._bots.handlers import describe_error, is_last_attempt, on_stu
 from unibus.client._queues.backlog import Backlog
 from unibus.client._queues.events import Cancel, ClaimedJob, Failure, JobRef, QueueEvent, Update, shorten_error
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
-from unibus.client._queues.state import QueueState, retry_delay
+from unibus.client._queues.state import MAX_STOPS, QueueState, retry_delay
 from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict, run_unless
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Message, Payload, Position, frame_of
@@ -90,10 +91,12 @@ class Worker:
         self._stop = stop
         self._backlog = Backlog(state.waiting_after)
         self._granted: dict[str, Message] = {}  # taken from the backlog, and not started yet
-        self._held: set[str] = set()
+        self._held: dict[str, ClaimedJob] = {}  # the state's own objects, which keep their last holder once removed
+        self._takeovers: set[str] = set()  # the jobs that were last claimed because a lease had expired
         self._running: dict[str, asyncio.Task[None]] = {}
         self._messages: dict[str, Message] = {}  # of the running jobs
         self._replying: set[str] = set()  # the running jobs whose handler has returned
+        self._done_elsewhere: set[str] = set()  # the running jobs that a former holder has finished
         self._stuck_threads: set[asyncio.Future[Any]] = set()  # blocking handlers whose attempt has ended
         self._done: dict[str, JobRef] = {}
         self._replied: set[str] = set()  # the done jobs whose handler returned a reply
@@ -138,6 +141,9 @@ class Worker:
             self._state = await retry_outages(self._reopen)
             self._backlog = Backlog(self._state.waiting_after)
             self._last_sent = START
+            self._done_elsewhere.clear()
+            for job in self._held.values():
+                job.worker = ""  # only the new state can tell who holds the job
             self._reconcile()
 
     async def _apply_events(self) -> None:
@@ -205,9 +211,9 @@ class Worker:
         self._failures = {key: failure for key, failure in self._failures.items() if key in held}
         self._done = {key: ref for key, ref in self._done.items() if key in state.active or key in state.failed}
         self._replied &= self._done.keys()
-        for key in self._held - held.keys():
+        for key in self._held.keys() - held.keys():
             self._on_lease_end(key)
-        self._held = set(held)
+        self._held = held
         for key, job in held.items():
             if len(self._running) >= self._limits.concurrency or self._leaving or self._stop.is_set():
                 break
@@ -221,6 +227,11 @@ class Worker:
         self._changed.set()
 
     def _on_lease_end(self, key: str) -> None:
+        if key in self._messages and self._held[key].worker == self._id:
+            # Only "done" removes a job from its holder. Cancelling this last run would leave its work half done.
+            log.warning("an earlier worker has finished job %s: this run continues, but its reply is dropped", key)
+            self._done_elsewhere.add(key)
+            return
         task = self._running.get(key)
         if task is not None or key in self._done:
             log.warning(
@@ -234,12 +245,14 @@ class Worker:
             task.cancel()
 
     def _cancel_lost_job(self, key: str, task: asyncio.Task[None]) -> None:
-        if key not in self._held and key not in self._replying:  # a finished job's result counts without a lease
+        # A finished job's result counts without a lease.
+        if key not in self._held and key not in self._replying and key not in self._done_elsewhere:
             task.cancel()
 
     def _on_job_end(self, key: str, task: asyncio.Task[None]) -> None:
         del self._running[key]
         self._replying.discard(key)
+        self._done_elsewhere.discard(key)
         self._messages.pop(key, None)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._error = error
@@ -293,8 +306,8 @@ class Worker:
     async def _attempt(self, job: ClaimedJob, message: Message, label: str) -> Failure | None:
         attempts = job.attempts
         limit = self._limits.attempts
-        if attempts > limit:
-            return _refuse(job, label, message.sender_id, "its worker died or lost the lease")
+        if attempts > limit or job.stops >= MAX_STOPS:
+            return self._give_up(job, message, label)
         verdict = self._check(message)  # the verdict may have changed since the claim
         if isinstance(verdict, Refuse):
             return _refuse(job, label, message.sender_id, verdict.reason)
@@ -305,18 +318,34 @@ class Worker:
         is_last_attempt.set(attempts >= limit)
         try:
             with handling(message):
-                if (reply := await self._steps.run(message)) is not None:
+                reply = await self._steps.run(message)
+                if reply is not None and job.id not in self._done_elsewhere:
                     self._replying.add(job.id)
                     await self._steps.reply(message, reply)
         except Exception as error:  # noqa: BLE001 - the handler's failure becomes the job's
             return self._handle_error(job, message, label, error)
         return None
 
+    def _give_up(self, job: ClaimedJob, message: Message, label: str) -> Failure:
+        """Fail a job that has no attempt or stop left, and keep its last error."""
+        attempts = job.attempts - 1
+        earlier = f"; earlier: {job.error}" if job.error else ""
+        if job.stops >= MAX_STOPS:
+            attempts = job.attempts  # a sender cannot retry a job that had no attempt
+            error = f"its worker was stopped {MAX_STOPS} times while it ran, by deploys or by the job itself{earlier}"
+        elif job.id in self._takeovers or not job.error:
+            error = f"its worker died or lost the lease{earlier}"
+        else:  # the previous worker allowed more attempts than this one
+            error = job.error
+        log.error("%s failed: %s; giving up", label, error)
+        return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=error)
+
     def _handle_error(self, job: ClaimedJob, message: Message, label: str, error: Exception) -> Failure:
         attempts = job.attempts
         if isinstance(outage := find_outage(error), RollbackError):
             raise outage from None
-        if outage is not None:
+        is_done = job.id in self._done_elsewhere  # nobody repeats this run
+        if outage is not None and not is_done:
             wait = max(OUTAGE_DELAY, getattr(outage, "retry_after", None) or 0)
             text = shorten_error(outage.message)
             outage_log().warn(
@@ -325,12 +354,13 @@ class Worker:
             )
             return Failure(id=job.id, sender=message.sender_id, attempts=max(0, attempts - 1), error=text, delay=wait)
         self._explain_retry_after(error)
-        final = isinstance(error, JobError) and not error.retry
+        final = is_done or (isinstance(error, JobError) and not error.retry)
         delay = None if final else retry_delay(attempts, self._limits.attempts, self._limits.backoff)
         traceback = None if isinstance(error, UnibusError) else error
         text = shorten_error(describe_error(error))
         outcome = "giving up" if delay is None else f"retrying in {delay:g} s"
-        log.warning("attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=traceback)
+        level = logging.ERROR if delay is None else logging.WARNING
+        log.log(level, "attempt %d of %s failed: %s; %s", attempts, label, text, outcome, exc_info=traceback)
         return Failure(id=job.id, sender=message.sender_id, attempts=attempts, error=text, delay=delay)
 
     def _explain_retry_after(self, error: Exception) -> None:
@@ -421,6 +451,9 @@ class Worker:
             return state.snapshot()
         count = self._count_free()
         reclaim, claim = state.choose_candidates(self._id, count, self._backlog, now)
+        if reclaim:
+            self._takeovers &= self._held.keys()
+            self._takeovers.update(key for key, _ in reclaim if state.active[key].worker)
         claim, refused = self._backlog.screen(min(count, len(claim)), len(claim), self._check)
         is_probe = count and state.needs_round_trip(self._id, now)
         if not (renew or reclaim or claim or self._done or self._failures or is_probe):
@@ -431,12 +464,12 @@ class Worker:
             if isinstance(verdict, Refuse)
         )
         for reason, number in Counter(failure.error for failure in reject).items():
-            log.warning("queue %s: rejecting %d of its jobs: %s", self._queue.name, number, reason)
+            log.error("queue %s: rejecting %d of its jobs: %s", self._queue.name, number, reason)
         skip = tuple(job.id for job, verdict in refused if isinstance(verdict, Skip))
         return self._build_update(renew=renew, count=count, reclaim=reclaim, claim=claim, reject=reject, skip=skip)
 
 
 def _refuse(job: ClaimedJob, label: str, sender: str, reason: str) -> Failure:
     """Fail a job for good, without counting the attempt that it was granted."""
-    log.warning("skipped %s: %s", label, reason)
+    log.error("skipped %s: %s", label, reason)
     return Failure(id=job.id, sender=sender, attempts=max(0, job.attempts - 1), error=reason)

@@ -16,7 +16,7 @@ from typing import TypeVar
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus._errors import BrokerUnavailableError, FrameInvalidError
+from unibus._errors import BrokerUnavailableError, FrameInvalidError, RequestNotSentError
 from unibus._util.tasks import cancel_tasks
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
@@ -103,6 +103,7 @@ class RoomSignals:
     ) -> bytes:
         """Implement `Room.request`. `resolve_target` returns the recipient's public nkey."""
         check_size(data)
+        sent = asyncio.Event()
         try:
             async with asyncio.timeout(timeout):
                 target = await resolve_target()
@@ -113,10 +114,13 @@ class RoomSignals:
                 with self._subscriptions.keep_subscribed(), self._requests.track(target, handle) as pending:
                     await self.listen(write=True)
                     reply = f"{self._subscriptions.reply_prefix}.{pending.token}"
-                    await self._send(target, DirectSignal(REQUEST, pending.id, data), reply)
+                    await self._send(target, DirectSignal(REQUEST, pending.id, data), reply, sent)
                     return await pending.reply
         except TimeoutError as error:
             connections = self._context.connections
+            if not sent.is_set():
+                failure = f"the request to {handle} could not be sent within {timeout:g} s"
+                raise RequestNotSentError(connections.diagnose(failure)) from error
             failure = f"{handle} did not reply within {timeout:g} s"
             has_cause = connections.last_error or connections.is_slow
             raise ReplyTimeoutError(connections.diagnose(failure) if has_cause else failure) from error
@@ -184,12 +188,16 @@ class RoomSignals:
             del listeners[queue]
             self._dropped += queue.dropped
 
-    async def _send(self, recipient: str, parts: tuple[bytes, ...], reply: str = "") -> None:
+    async def _send(
+        self, recipient: str, parts: tuple[bytes, ...], reply: str = "", sent: asyncio.Event | None = None
+    ) -> None:
         try:
             async with asyncio.timeout(SEND_TIMEOUT):
                 connection, seal = await self._prepare()
                 subject = room_signals(self._room.id, self._context.user, recipient)
                 frame = seal(parts, signal_purpose(recipient), recipient=None if recipient == ALL else recipient)
+                if sent is not None:
+                    sent.set()
                 await connection.publish(subject, frame.data, reply)
             await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:

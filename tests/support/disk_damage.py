@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from unibus.server.broker.scrub.scrubber import CONTENTS
+from unibus.server.broker.scrub.reports import CONTENTS
 
 
 def first_block(data_dir: Path, content: str) -> Path:

@@ -315,7 +315,7 @@ async def test_idle_reader_skips_only_what_every_connected_node_has(
         # A frozen node could wake up and answer as the leader that it once was.
         session = harness.broker.supervisor.running()
         readers = idle_readers.IdleReaders(
-            session.conns, session.context.options, session.scrubber.check_readable, session.loading_gate
+            session.conns, session.context.options, session.history.check_readable, session.loading_gate
         )
         state = await harness.broker.messages.state()
         info = await session.conns.js.request(f"STREAM.INFO.{STREAM}")

@@ -31,6 +31,7 @@ from unibus.server.broker.consumers.registry import IDLE_HEARTBEAT_INTERVAL
 from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import scrubber
+from unibus.server.broker.scrub.history_gate import HistoryGate
 from unibus.server.broker.scrub.inspection import Inspection
 from unibus.server.broker.session import idle_readers
 from unibus.server.broker.session.cluster_reads import READING_SUBJECT
@@ -59,7 +60,7 @@ async def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(scrubber, "inspect", lambda *_: asyncio.sleep(0, Inspection(lost=0, unreachable=())))
     monkeypatch.setattr(monitor, "STABLE_AFTER", 3.0)
     monkeypatch.setattr(IndexKeeper, "run", lambda _: asyncio.Event().wait())
-    monkeypatch.setattr(scrubber.Scrubber, "_is_loading", False)  # or the scrub would wait for the keeper
+    monkeypatch.setattr(HistoryGate, "is_loading", False)  # or the scrub would wait for the keeper
     async with run_nodes(tmp_path) as nodes:
         await nodes[0].fill()
         await asyncio.sleep(rooms_stream.DUPLICATE_WINDOW)
@@ -218,7 +219,7 @@ async def test_idle_reader_skips_ahead_beside_a_stalled_follower(nodes: list[Lar
     leader, follower, _ = nodes
     session = leader.session
     readers = idle_readers.IdleReaders(
-        session.conns, session.context.options, session.scrubber.check_readable, session.loading_gate
+        session.conns, session.context.options, session.history.check_readable, session.loading_gate
     )
     async with slow_reads(follower.data_dir, 1000):
         await leader.lock_store()

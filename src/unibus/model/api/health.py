@@ -26,6 +26,7 @@ ReasonCode = Literal[
     "clock",
     "data-damaged",
     "disk-low",
+    "history-unconfirmed",
     "messages-nearly-full",
     "messages-unwritable",
     "node-down",
@@ -117,6 +118,9 @@ class HistoryStatus(Response):
     """Whether a cluster's node serves old messages from its replica, and what the node is doing so that it can."""
 
     served: bool = False
+    unconfirmed: bool = Field(
+        default=False, description="The replica is served, but may lack messages that only a missing node has."
+    )
     stage: Literal["copying", "loading", "verifying"] | UnknownValue | None = Field(
         default=None, description="Null while the replica is served, and while the node cannot make progress."
     )

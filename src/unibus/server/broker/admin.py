@@ -175,7 +175,7 @@ class ClusterAdmin:
 
         The cluster recreates the node's replicas on other nodes if it can. Repeating the call is safe.
         """
-        for replica in self._supervisor.running().scrubber.replicas:
+        for replica in self._supervisor.running().replica_reports.replicas:
             if replica.damaged and replica.node != node:
                 raise ConstraintError(
                     f"cannot remove {node}, which may hold the only intact copy, while {replica}: "

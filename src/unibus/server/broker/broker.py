@@ -23,6 +23,7 @@ from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.ingest.overload import OVERLOADED
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.status import NatsStatus
+from unibus.server.broker.scrub.history_gate import UNCONFIRMED
 from unibus.server.broker.session.services import NatsSession
 from unibus.server.broker.session.stall import STALLED
 from unibus.server.broker.session.supervisor import NatsSupervisor
@@ -240,14 +241,14 @@ class Broker:
         session = self.supervisor.writable()
         if session.loading_gate.delays_retention and not session.is_short_of_space():
             return None
-        await session.scrubber.check_readable()  # what is deleted depends on the leader's replica
+        await session.history.check_readable()  # what is deleted depends on the leader's replica
         return session
 
     async def erase_frame(self, room: str, deletion: RoomDelete) -> bool:
         """Erase a deleted frame, and return True. After a failure, log it and return False to ask for a retry."""
         try:
             session = self.supervisor.writable()
-            await session.scrubber.check_readable()  # a damaged replica would report that the frame is gone
+            await session.history.check_readable()  # a damaged replica would report that the frame is gone
             sequence = (await rooms_stream.fetch_state(session.conns)).numbering.sequence(deletion.number)
             bus = session.context.policy.bus_id()
             purging = self._loss_detector.purging
@@ -275,8 +276,8 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
     }
     if nats_status is not None:
         fields["stored_bytes"], fields["max_bytes"] = session.message_storage()
-        fields["replicas"] = session.scrubber.replicas
-        fields["history"] = session.scrubber.history
+        fields["replicas"] = session.replica_reports.replicas
+        fields["history"] = session.history.status
         fields["indexes"] = session.index_keeper.status() if session.index_keeper else None
         fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields
@@ -284,11 +285,16 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
 
 def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
     """Return the codes of the reasons that the broker may currently report."""
-    codes: dict[str, ReasonCode] = {QUOTA_EXCEEDED: "disk-low", OVERLOADED: "overloaded", STALLED: "overloaded"}
+    codes: dict[str, ReasonCode] = {
+        QUOTA_EXCEEDED: "disk-low",
+        OVERLOADED: "overloaded",
+        STALLED: "overloaded",
+        UNCONFIRMED: "history-unconfirmed",
+    }
     if storage_problem:
         codes[storage_problem] = "messages-unwritable"
     if session:
-        for replica in session.scrubber.replicas:
+        for replica in session.replica_reports.replicas:
             if replica.damaged:
                 codes[str(replica)] = "data-damaged"
     if session and session.limits:

@@ -46,7 +46,11 @@ _CONDITIONS = {
     "certificate": "has a problem with its certificate",
     "data-damaged": "has damaged data",
     "node-down": "has lost contact with another node",
+}
+# The problems of a whole cluster, which several of its nodes report.
+_CLUSTER_CONDITIONS = {
     "replica-missing": "has too few replicas",
+    "history-unconfirmed": "serves history that it could not confirm",
 }
 
 
@@ -183,8 +187,8 @@ def find_node_problems(nodes: list[NodeHealth], origin: str = "") -> list[Notice
                     continue
                 code = node.health.reason_codes.get(reason, "")
                 condition = _CONDITIONS.get(code, "has a problem")
-                if code == "replica-missing":
-                    found[f"The cluster {condition}"].append(reason)
+                if code in _CLUSTER_CONDITIONS:
+                    found[f"The cluster {_CLUSTER_CONDITIONS[code]}"].append(reason)
                 elif code in {"", "data-damaged"} and _names_other_node(node.health, reason):
                     found[f"The cluster {condition}"].append(f"{node.health.node} reports: {reason}")
                 else:

@@ -30,6 +30,8 @@ from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.retention.enforcer import RetentionEnforcer
 from unibus.server.broker.retention.floor_purge import FloorPurger
 from unibus.server.broker.retention.marker_purge import MarkerPurger
+from unibus.server.broker.scrub.history_gate import HistoryGate
+from unibus.server.broker.scrub.reports import ReplicaReports
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.cluster_reads import ClusterReads
 from unibus.server.broker.session.idle_readers import IdleReaders
@@ -71,6 +73,8 @@ class NatsSession:
     ingest_connections: IngestConnections
     retention: RetentionEnforcer
     meter: RoomMeter
+    replica_reports: ReplicaReports
+    history: HistoryGate
     scrubber: Scrubber
     index_keeper: IndexKeeper | None
     loading_gate: LoadingGate
@@ -176,15 +180,12 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
     scope.on_close(ingest_connections.close)
 
     index_keeper = await _start_index_keeper(context, scope, conns)
+    reports = ReplicaReports(conns, endpoint.name, log)
+    history = HistoryGate(
+        conns, reports, context.loss_detector, index_keeper, log, clustered=options.cluster is not None
+    )
     scrubber = Scrubber(
-        conns,
-        options,
-        endpoint.name,
-        monitor.peers,
-        lambda: monitor.status.stored_bytes,
-        context.loss_detector,
-        index_keeper,
-        log,
+        conns, options, reports, history, monitor.peers, lambda: monitor.status.stored_bytes, context.loss_detector, log
     )
     scope.tasks.spawn(scrubber.run(monitor.wait_active), "scrubber")
     loading_gate = LoadingGate(conns, context.policy, index_keeper, refuses_readers=options.is_standalone)
@@ -196,9 +197,9 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         log,
         identity,
         context.hooks.on_delivery_rejected,
-        scrubber.check_readable,
-        scrubber.check_leader_loaded,
-        IdleReaders(conns, options, scrubber.check_readable, loading_gate).skip_ahead,
+        history.check_readable,
+        history.check_leader_loaded,
+        IdleReaders(conns, options, history.check_readable, loading_gate).skip_ahead,
         loading_gate.admit,
         loading_gate.can_find_last,
         monitor.peers,
@@ -245,11 +246,13 @@ async def open_session(context: SessionContext, scope: SessionScope) -> NatsSess
         members=members,
         connection_lister=connection_lister,
         consumers=consumers,
-        latest=LatestFrames(conns, consumers.find_hidden_end, scrubber.check_readable, loading_gate.admit_senders),
+        latest=LatestFrames(conns, consumers.find_hidden_end, history.check_readable, loading_gate.admit_senders),
         ingest=ingest,
         ingest_connections=ingest_connections,
         retention=retention,
         meter=meter,
+        replica_reports=reports,
+        history=history,
         scrubber=scrubber,
         index_keeper=index_keeper,
         loading_gate=loading_gate,

@@ -115,7 +115,7 @@ class LossDetector:
         self._truncated_at: int | None = None
         """The last surviving sequence, if the running nats-server has lost the end of the stream."""
         self.replica_suspect = False
-        """Whether this node's replica may have lost frames. The scrubber clears the flag after comparing replicas."""
+        """Whether this node's replica may have lost frames. `HistoryGate` clears the flag after a comparison."""
         self.replica_damaged = False
         """Whether a scrub has found a loss in this node's replica, and no later scrub has found the replica intact."""
         self._deleted_at_start = 0

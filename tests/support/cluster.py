@@ -113,13 +113,14 @@ class ClusterNode:
 
 
 class Cluster:
-    """A set of nodes. `ca` is the CA certificate that clients trust."""
+    """A set of nodes. `ca` is the CA certificate that clients trust, and `retired` has the replaced nodes."""
 
     def __init__(self, base: Path, specs: Sequence[LocalNode]) -> None:
         self.bus_id = ""
         prepare(base, specs, now=time.time(), random=os.urandom)
         self.base, self.ca = base, client_ca_path(base)
         self.nodes = [ClusterNode(base, specs, spec) for spec in specs]
+        self.retired: list[ClusterNode] = []
         self.used_token = ""
 
     def __getitem__(self, name: str) -> ClusterNode:
@@ -235,5 +236,5 @@ async def open_cluster(base: Path, specs: Sequence[LocalNode] | None = None) -> 
     try:
         yield instance
     finally:
-        for node in instance.nodes:  # includes nodes that the test added
+        for node in (*instance.nodes, *instance.retired):  # includes nodes that the test added
             await node.close()

@@ -75,10 +75,16 @@ def scale(cli: CliContext, replicas: str) -> None:
 def remove(cli: CliContext, node: str) -> None:
     """Remove a permanently lost node (admins only).
 
-    Until NODE is removed, the cluster waits for it to come back. A running node cannot be removed.
+    Until NODE is removed, the cluster waits for it to come back. A running node cannot be removed. It is safe to
+    repeat the command. Wipe the node's machine before it boots again, because the node would otherwise rejoin.
     """
     cli.run_with_client(lambda client: client.admin.remove_node(node))
-    cli.print_result({"removed": node}, f"removed {sanitize(node)} from the cluster")
+    cli.print_result(
+        {"removed": node},
+        f"removed {sanitize(node)} from the cluster",
+        "wipe its machine before that machine boots again, or the node will rejoin",
+        "wait five minutes before you start a new node with the same name",
+    )
 
 
 @command.command(

@@ -326,7 +326,7 @@ class Admin:
     ) -> int:
         """Download and sign a backup of the whole bus, which the node verifies first.
 
-        Requires the admin role or the `backup` role.
+        Requires the admin role or the `backup` role. If a cluster's node is unavailable, the others are tried.
 
         Args:
             path: The file to create, with mode 0600.
@@ -414,6 +414,8 @@ class Admin:
 
     async def remove_node(self, node: str) -> None:
         """Remove a permanently lost node from the cluster. Requires the admin role.
+
+        Repeating the call is safe. Wipe the node's machine before it boots again, or the node will rejoin.
 
         Args:
             node: The node's name.

@@ -23,7 +23,7 @@ from unibus._util.partial_files import close_on_windows, create_atomically, writ
 from unibus.client._context import ClientContext
 from unibus.client._http.api import JSON_HEADERS
 from unibus.client._http.session import MAX_RESPONSE_BYTES
-from unibus.errors import NotFoundError, VerificationError
+from unibus.errors import NotFoundError, UnavailableError, VerificationError
 from unibus.model.api.backup import PartialBackupRequest, RoomSizes
 from unibus.model.api.damage import DamageReport, ProgressHandler
 from unibus.model.api.problem import from_embedded_problem
@@ -35,6 +35,7 @@ READ_SIZE = 2**20
 STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 """There is no total timeout. A read timeout is enough, because the node reports progress several times per second."""
 Model = TypeVar("Model", bound=Response)
+T = TypeVar("T")
 Check = Callable[[Path], Awaitable[None]]
 
 
@@ -46,9 +47,13 @@ async def verify_node(context: ClientContext, progress: ProgressHandler) -> Dama
 
 async def fetch_room_sizes(context: ClientContext) -> RoomSizes:
     """Return the sizes of the rooms that a backup could leave out. A node before 0.8 can leave out none."""
-    try:
+
+    async def fetch() -> RoomSizes:
         async with context.api.stream("GET", URL("/v1/backup/rooms"), timeout=STREAM_TIMEOUT) as response:
             return await read_result(response, RoomSizes, lambda *_: None)
+
+    try:
+        return await _try_each_node(context, fetch)
     except NotFoundError:
         return RoomSizes(short_lived={}, other_bytes=0)
 
@@ -64,19 +69,37 @@ async def fetch_backup(
 ) -> int:
     """Download and sign a backup, create `path` atomically, and return the file's size in bytes."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
-    if omitted:
-        body = PartialBackupRequest(omit=" ".join(omitted)).model_dump_json().encode()
-        request = context.api.stream("POST", url, body, JSON_HEADERS, timeout=STREAM_TIMEOUT)
-    else:
-        request = context.api.stream("GET", url, timeout=STREAM_TIMEOUT)
+
+    async def download(file: BinaryIO) -> None:
+        if omitted:
+            body = PartialBackupRequest(omit=" ".join(omitted)).model_dump_json().encode()
+            request = context.api.stream("POST", url, body, JSON_HEADERS, timeout=STREAM_TIMEOUT)
+        else:
+            request = context.api.stream("GET", url, timeout=STREAM_TIMEOUT)
+        file.seek(0)  # another node may have sent a part of its backup
+        file.truncate()
+        await _receive(context, request, file, path, progress)
+
     async with create_atomically(path) as (file, partial):
         with os.fdopen(file.fileno(), "wb", closefd=False) as buffered:
-            await _receive(context, request, buffered, path, progress)
+            await _try_each_node(context, lambda: download(buffered))
             size = buffered.tell()
         close_on_windows(file)
         if check is not None:
             await check(partial)
     return size
+
+
+async def _try_each_node(context: ClientContext, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat `attempt` until a node is available. Each node gets one try, with no deadline: a backup can take hours."""
+    errors: list[UnavailableError] = []
+    for _ in context.api.nodes:  # a failed node moves to the end
+        try:
+            return await attempt()
+        except UnavailableError as error:
+            errors.append(error)
+    # A node that responded says more than one that is down.
+    raise next((error for error in errors if not isinstance(error, UnreachableError)), errors[0])
 
 
 async def _receive(

@@ -11,8 +11,9 @@ from pathlib import Path
 
 from unibus.deploy.cluster import layout
 from unibus.deploy.cluster.host_facts import HostFacts
-from unibus.deploy.hosts.deployment import DeployStep, DesiredState, only_reloads, plan
-from unibus.deploy.hosts.health import HealthCheckResult, find_unlisted_nodes
+from unibus.deploy.cluster.nodes import ClusterSpec
+from unibus.deploy.hosts.deployment import DOWNTIME_ADVICE, DeployStep, DesiredState, only_reloads, plan
+from unibus.deploy.hosts.health import HealthCheckResult, can_lose, find_unlisted_nodes
 from unibus.deploy.hosts.runner import ClusterRunner
 from unibus.errors import ForbiddenError
 
@@ -61,6 +62,8 @@ def converge(runner: ClusterRunner, desired: DesiredState, *, allow_downtime: bo
     )
     expected_health = dict.fromkeys(facts, _HEALTHY) if stopped else health
     second = plan(cluster, desired, facts, expected_health, only=running) if running else []
+    if stopped and any(name in layout.SHARED_SECRETS for step in second for name in step.names):
+        _check_can_rekey(cluster, stopped, running)
 
     for name in to_stop:
         runner.control("stop", name)
@@ -75,6 +78,14 @@ def converge(runner: ClusterRunner, desired: DesiredState, *, allow_downtime: bo
         runner.wait(lambda: _explain_lag(runner.fetch_health()))
     else:
         runner.preview({name: _predict(name, facts[name], second) for name in facts})
+
+
+def _check_can_rekey(cluster: ClusterSpec, stopped: list[str], running: list[str]) -> None:
+    """The stopped nodes would start with the new secret, so they could not stand in for a running node."""
+    if not can_lose(cluster, running[:1], dict.fromkeys(running, _HEALTHY)):
+        raise ForbiddenError(
+            f"a new secret or route CA cannot be rolled out while {', '.join(stopped)} is stopped: {DOWNTIME_ADVICE}"
+        )
 
 
 def _explain_rejection(runner: ClusterRunner, desired: DesiredState) -> str:

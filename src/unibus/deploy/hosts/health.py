@@ -24,6 +24,8 @@ from unibus.model.api.replicas import ReplicaStatus
 HEALTH_TIMEOUT = 5.0
 _MAX_RESPONSE_BYTES = 1 << 20
 _X509_V_FLAG_NO_CHECK_TIME = 0x200000  # OpenSSL flag that the ssl module does not export
+_CLUSTER_WIDE_CODES = ("history-unconfirmed", "node-removed", "peer-data-loss")
+"""Problems that no restart causes or cures. A node of 0.8 does not report them, so they can begin with its upgrade."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +34,7 @@ class HealthCheckResult:
 
     Attributes:
         reachable: A server with a trusted certificate for the node responded.
-        ok: The node reports that it is healthy.
+        ok: The node reports that it is healthy, or only repeats problems of the whole cluster.
         quorum: The node reports that the cluster has quorum.
         reasons: Why the node is unreachable or unhealthy.
         damaged: The damaged replicas that the node reports.
@@ -65,9 +67,11 @@ def parse_health(status: int, body: bytes) -> HealthCheckResult:
     if isinstance(health, BriefHealth):
         reason = "a proxy hides the details of /healthz: put the node's own address and port in nodes.env"
         return HealthCheckResult(reachable=True, reasons=(reason,))
+    codes = [health.reason_codes.get(reason) for reason in health.reasons]
+    is_excused = health.in_sync and bool(codes) and all(code in _CLUSTER_WIDE_CODES for code in codes)
     return HealthCheckResult(
         reachable=True,
-        ok=status == 200 and health.status == "ok",
+        ok=(status == 200 and health.status == "ok") or is_excused,
         quorum=health.store.engine == "kv" and bool(health.store.quorum),
         reasons=tuple(health.reasons),
         damaged=tuple(replica for replica in health.broker.replicas if replica.damaged),

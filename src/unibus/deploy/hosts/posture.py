@@ -1,7 +1,7 @@
 """Compares the health reports of several nodes. An unreachable node or a missing field counts as a fault."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from unibus.model.api.health import Health, NodeStatus
@@ -95,8 +95,10 @@ def find_faults(nodes: Sequence[NodeReport]) -> list[str]:
 def find_availability_problem(nodes: Sequence[NodeReport]) -> str | None:
     """Explain why the bus is not highly available, or return None if every node that responds confirms that it is."""
     reports = [node.health for node in nodes if node.health]
-    serving = {health.node for health in reports if _says_it_serves(health)}
-    problems = [_mark_serving(health, serving).availability_problem for health in reports] or ["no node responds"]
+    own_states = {
+        member.name: member for health in reports for member in _members_of(health) if member.name == health.node
+    }
+    problems = [_mark_serving(health, own_states).availability_problem for health in reports] or ["no node responds"]
     return next((f"not highly available: {problem}" for problem in problems if problem), None)
 
 
@@ -106,26 +108,28 @@ def find_warnings(nodes: Sequence[NodeReport]) -> list[str]:
     return list(dict.fromkeys(filter(None, problems)))
 
 
-def _says_it_serves(health: Health) -> bool:
-    members = health.cluster.nodes if health.cluster else []
-    return any(member.name == health.node and member.serving for member in members)
-
-
-def _mark_serving(health: Health, names: set[str]) -> Health:
-    """Correct a report in which the named nodes do not serve. Right after a start, their last heartbeats say that."""
+def _mark_serving(health: Health, own_states: Mapping[str, NodeStatus]) -> Health:
+    """Believe a node that says that it serves. Right after a start, its last heartbeat still says otherwise."""
     if health.cluster is None:
         return health
-    members = [
-        member.model_copy(update={"serving": True}) if member.name in names else member
-        for member in health.cluster.nodes
-    ]
+    members = []
+    for member in health.cluster.nodes:
+        own = own_states.get(member.name, member)
+        update = {
+            "serving": own.serving or member.serving,
+            "history_served": own.history_served or member.history_served,
+        }
+        members.append(member.model_copy(update=update))
     return health.model_copy(update={"cluster": health.cluster.model_copy(update={"nodes": members})})
+
+
+def _members_of(health: Health) -> list[NodeStatus]:
+    return health.cluster.nodes if health.cluster else []
 
 
 def _list_members(nodes: Sequence[NodeReport]) -> list[NodeStatus]:
     """Return the cluster's members as each node sees them, so that a name can appear several times."""
-    clusters = [node.health.cluster for node in nodes if node.health and node.health.cluster]
-    return [member for cluster in clusters for member in cluster.nodes]
+    return [member for node in nodes if node.health for member in _members_of(node.health)]
 
 
 def _node_faults(report: NodeReport) -> Iterator[str]:

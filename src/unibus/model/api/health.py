@@ -30,8 +30,10 @@ ReasonCode = Literal[
     "messages-nearly-full",
     "messages-unwritable",
     "node-down",
+    "node-removed",
     "not-durable",
     "overloaded",
+    "peer-data-loss",
     "replica-missing",
 ]
 """The kind of problem that a reason describes. A code is stable, while a reason's text may change in any release."""
@@ -88,6 +90,10 @@ class NodeStatus(Response):
     serving: bool | None = Field(
         default=None, description="The node is ready for clients, as its `/readyz` says. Null if unknown."
     )
+    history_served: bool | None = Field(
+        default=None, description="The node serves old messages. Null if unknown, and before 0.9."
+    )
+    silent_peers: list[str] = Field(default=[], description="The running nodes from which the node receives nothing.")
 
 
 class ClusterStatus(Response):
@@ -271,12 +277,7 @@ class Health(Response):
             return "there is no quorum"
         if not (store.ha and cluster.ha):
             return "some data has fewer than three replicas"
-        if sum(not node.alive for node in cluster.nodes) >= store.replicas // 2:
-            return "a node is down, and losing another can stop the bus"
-        unavailable = [node.name for node in cluster.nodes if not node.alive or node.serving is False]
-        if len(unavailable) >= store.replicas // 2:
-            return f"{', '.join(unavailable)} cannot serve clients, and losing another node can stop the bus"
-        return None
+        return _find_lost_margin(cluster.nodes, tolerated=store.replicas // 2)
 
     @property
     def failover_problem(self) -> str | None:
@@ -294,6 +295,27 @@ class Health(Response):
     def encrypted_on_network(self) -> bool:
         """Whether clients' TLS ends at the node, or at a proxy on its host."""
         return self.tls or (self.tls_proxy and self.loopback_only)
+
+
+def _find_lost_margin(nodes: list[NodeStatus], tolerated: int) -> str | None:
+    """Describe the faults that have used up the `tolerated` number of lost nodes, if they have."""
+    down = [node.name for node in nodes if not node.alive]
+    if len(down) >= tolerated:
+        return "a node is down, and losing another can stop the bus"
+    no_clients = [node.name for node in nodes if not node.alive or node.serving is False]
+    no_history = [node.name for node in nodes if node.history_served is False and node.name not in no_clients]
+    unavailable = {*no_clients, *no_history}
+    links = {tuple(sorted((node.name, peer))) for node in nodes for peer in node.silent_peers}
+    broken_links = sorted(link for link in links if unavailable.isdisjoint(link))
+    if len(unavailable) + len(broken_links) < tolerated:
+        return None
+    faults = []
+    if no_clients:
+        faults.append(f"{', '.join(no_clients)} cannot serve clients")
+    if no_history:
+        faults.append(f"{', '.join(no_history)} cannot serve history yet")
+    faults += [f"the link between {first} and {second} is broken" for first, second in broken_links]
+    return f"{', '.join(faults)}, and losing another node can stop the bus"
 
 
 class BriefHealth(Response):

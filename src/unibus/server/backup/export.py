@@ -16,7 +16,14 @@ from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import BinaryIO, Protocol, TypeVar
 
-from unibus._errors import DataDamagedError, NodeOutdatedError, StorageUnavailableError, describe_os_error, is_disk_full
+from unibus._errors import (
+    BrokerUnavailableError,
+    DataDamagedError,
+    NodeOutdatedError,
+    StorageUnavailableError,
+    describe_os_error,
+    is_disk_full,
+)
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
 from unibus.errors import ConstraintError, InvalidInputError, LimitReachedError, NotFoundError, UpgradeRequiredError
@@ -89,7 +96,7 @@ class BackupService:
     """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs.
 
     `on_complete` is called in a thread, with the Unix time, once all contents of a backup have been sent.
-    `check_space` is called in a thread too.
+    `check_space` is called in a thread too. `broken_links` describes the cluster's links that do not work.
     """
 
     def __init__(
@@ -107,6 +114,7 @@ class BackupService:
         work_dir: Path,
         on_complete: Callable[[float], None],
         check_space: SpaceCheck,
+        broken_links: Callable[[], list[str]] = list,
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -120,6 +128,7 @@ class BackupService:
         self._work_dir = work_dir
         self._on_complete = on_complete
         self._check_space = check_space
+        self._broken_links = broken_links
         self._lock = asyncio.Lock()
 
     async def measure_rooms(self, actor: str) -> RoomSizes:
@@ -190,6 +199,10 @@ class BackupService:
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
                     await self._audit.record(action, actor=actor)
                 yield
+            except (BrokerUnavailableError, StorageUnavailableError) as error:
+                if links := self._broken_links():  # nats-server does not forward a request around a broken link
+                    raise type(error)(f"{'; '.join(links)} ({error.message})") from error
+                raise
             finally:
                 await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
 

@@ -11,6 +11,7 @@ from unibus.errors import ConstraintError, UpgradeRequiredError
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.sizes import pluralize
 from unibus.model.subjects import STREAM
+from unibus.server.broker.cluster import removal
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
@@ -170,15 +171,23 @@ class ClusterAdmin:
             if config.get("num_replicas", 1) < replicas:
                 await conns.js.update_stream({**config, "num_replicas": replicas})
 
-    async def remove_peer(self, node: str) -> None:
-        """Remove a node from the cluster, unless it may hold the only intact replica.
+    async def remove_peer(self, node: str) -> bool:
+        """Remove a node from the cluster, and return whether it was a member. Repeating the call is safe.
 
-        The cluster recreates the node's replicas on other nodes if it can. Repeating the call is safe.
+        The cluster recreates the node's replicas on other nodes if it can.
+
+        Raises:
+            ConstraintError: The node's nats-server runs, or the node may hold the only intact replica.
+            BrokerUnavailableError: The outcome is unknown.
         """
-        for replica in self._supervisor.running().replica_reports.replicas:
+        session = self._supervisor.running()
+        server_id = session.monitor.server_ids().get(node)
+        if server_id is not None and await removal.is_responding(session.conns, server_id):
+            raise ConstraintError(f"the nats-server of {node} is still running: stop it permanently, then retry")
+        for replica in session.replica_reports.replicas:
             if replica.damaged and replica.node != node:
                 raise ConstraintError(
                     f"cannot remove {node}, which may hold the only intact copy, while {replica}: "
                     "wait until it is rebuilt"
                 )
-        await self._supervisor.running().conns.system_js.remove_server(node)
+        return await removal.remove_voter(session.conns, node, self._options.node)

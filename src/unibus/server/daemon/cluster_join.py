@@ -15,15 +15,16 @@ from structlog.typing import FilteringBoundLogger
 from unibus import __version__
 from unibus._errors import StartupError, StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.model.api.health import HeartbeatStatus, ReasonCode
+from unibus.model.api.health import BrokerStatus, HeartbeatStatus, ReasonCode
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.heartbeats import (
     Heartbeat,
     PeerState,
     SharedSettings,
     clock_skew,
-    find_broken_links,
+    describe_broken_links,
     find_name_conflict,
+    find_peer_problems,
     find_settings_conflict,
     node_statuses,
     parse_heartbeats,
@@ -50,6 +51,7 @@ class PeerTracker:
         draining: Whether this node is shutting down.
         joined: Whether this node has started serving.
         is_ready: Returns whether this node can serve clients now.
+        broker_status: Returns the state of this node's broker.
         reserve: The free space of this node and its peers.
     """
 
@@ -68,6 +70,7 @@ class PeerTracker:
         self.draining = False
         self.joined = False
         self.is_ready: Callable[[], bool] = lambda: False
+        self.broker_status: Callable[[], BrokerStatus] = BrokerStatus
         self._replicas = options.replicas
         directories = [options.data_dir, *([options.data_dir / MESSAGES_DIR] if options.store == "kv" else [])]
         self.reserve = SpaceReserve(directories, self._peer_space)
@@ -75,6 +78,7 @@ class PeerTracker:
     def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
         space = self.reserve.measure()
+        broker = self.broker_status()
         heartbeat = Heartbeat(
             instance=self._instance,
             version=__version__,
@@ -82,6 +86,8 @@ class PeerTracker:
             url=self._url,
             draining=self.draining,
             serving=self.is_ready(),
+            history_served=broker.history.served if broker.history else None,
+            data_loss=broker.data_loss is not None or (self.kv is not None and self.kv.has_lost_records),
             now=time.time(),
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
             space=(space.free, space.reserve) if space else None,
@@ -153,7 +159,7 @@ class PeerTracker:
         states = self.node_states()
         reasons = [f"node {node.name} was last seen {node.age:.0f} s ago" for node in states if not node.alive]
         codes: dict[str, ReasonCode] = dict.fromkeys(reasons, "node-down")
-        reasons += find_broken_links(states)
+        reasons += describe_broken_links(states)
         if (reason := self._find_conflict(states)) is not None:
             reasons.append(reason)
         skew = clock_skew(states, self._name)
@@ -166,10 +172,14 @@ class PeerTracker:
             reasons.append("this node has not joined the cluster yet")
         if self.draining:
             reasons.append("this node is shutting down: use another node")
+        peer_problems = find_peer_problems(states, self._name, self.kv.removed_nodes())
+        reasons += peer_problems
+        codes |= peer_problems
         # This node's own heartbeat stops arriving when its replication fails.
+        history = self.broker_status().history
+        own_state = {"serving": self.is_ready(), "history_served": history.served if history else None}
         nodes = [
-            node.model_copy(update={"serving": self.is_ready()}) if node.name == self._name else node
-            for node in node_statuses(states)
+            node.model_copy(update=own_state) if node.name == self._name else node for node in node_statuses(states)
         ]
         return HeartbeatStatus(nodes=nodes, reasons=reasons, reason_codes=codes, connected=connected)
 

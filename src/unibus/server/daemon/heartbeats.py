@@ -5,7 +5,7 @@ node has removed. A heartbeat never contains a secret or a user's name. Later re
 remove one or change its type.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.model.api.health import NodeStatus
+from unibus.model.api.health import NodeStatus, ReasonCode
 
 HEARTBEAT_TIMEOUT = 5.0
 """Seconds without a heartbeat after which a node counts as down."""
@@ -40,6 +40,8 @@ class Heartbeat(BaseModel):
         min_protocol: The lowest `protocol` that the node can work with.
         url: The node's public URL.
         serving: Whether the node is ready for clients. None before 0.8.
+        history_served: Whether the node serves old messages from its replica. None before 0.9.
+        data_loss: Whether the node has found that the cluster has lost messages or records.
         now: The node's clock, in Unix seconds.
         receiving_from: The peers whose route to the node works, or None if the node cannot tell.
         space: The free and the reserved bytes of the node's fullest disk.
@@ -57,6 +59,8 @@ class Heartbeat(BaseModel):
     url: str | None = None
     draining: bool = False
     serving: bool | None = None
+    history_served: bool | None = None
+    data_loss: bool = False
     now: float = 0.0
     receiving_from: tuple[str, ...] | None = None
     space: tuple[int, int] | None = None
@@ -139,15 +143,35 @@ def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings:
     return None
 
 
-def find_broken_links(states: Sequence[PeerState]) -> list[str]:
+def describe_broken_links(states: Sequence[PeerState]) -> list[str]:
     """Describe each direction in which one live node does not receive from another."""
-    live = {node.name: node.heartbeat.receiving_from for node in states if node.alive and node.heartbeat is not None}
     return [
-        f"{receiver} receives nothing from {sender}: check the network between them"
-        for receiver, senders in live.items()
-        for sender in live
-        if senders is not None and sender not in (*senders, receiver)
+        f"{receiver.name} receives nothing from {sender}: check the network between them"
+        for receiver in states
+        for sender in _list_silent_peers(receiver, states)
     ]
+
+
+def _list_silent_peers(receiver: PeerState, states: Sequence[PeerState]) -> list[str]:
+    senders = receiver.heartbeat.receiving_from if receiver.alive and receiver.heartbeat else None
+    if senders is None:
+        return []
+    live = [node.name for node in states if node.alive and node.heartbeat is not None]
+    return [name for name in live if name not in (*senders, receiver.name)]
+
+
+def find_peer_problems(states: Sequence[PeerState], own_name: str, removed: Collection[str]) -> dict[str, ReasonCode]:
+    """Return the reasons, with their codes, that concern one node but do not keep the cluster from being in sync."""
+    problems: dict[str, ReasonCode] = {}
+    for node in states:
+        name = node.name
+        if name in removed:
+            advice = f"disable that machine's service, run `unibus cluster remove {name}` again, and wipe the machine"
+            problems[f"{name} was removed, but has returned: {advice}"] = "node-removed"
+        if name != own_name and node.heartbeat is not None and node.heartbeat.data_loss:
+            advice = f"run `unibus cluster posture`, and follow the advice of {name}"
+            problems[f"{name} reports that the cluster has lost acknowledged data: {advice}"] = "peer-data-loss"
+    return problems
 
 
 def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:
@@ -161,6 +185,8 @@ def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:
             draining=node.heartbeat.draining if node.heartbeat else None,
             advertised=bool(node.heartbeat.url) if node.heartbeat else None,
             serving=_is_serving(node, states),
+            history_served=node.heartbeat.history_served if node.heartbeat else None,
+            silent_peers=_list_silent_peers(node, states),
         )
         for node in states
     ]

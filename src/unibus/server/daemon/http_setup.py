@@ -16,6 +16,7 @@ from unibus._util.rate_limit import address_key
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint
+from unibus.server.daemon.heartbeats import describe_broken_links
 from unibus.server.daemon.state import NodeState
 from unibus.server.daemon.tls.listeners import ListenerCertificates
 from unibus.server.data_dir import BACKUP_DIR, backup_space
@@ -142,6 +143,7 @@ def create_api(
         work_dir=options.data_dir / BACKUP_DIR,
         on_complete=state.data_dir.record_backup,
         check_space=check_space,
+        broken_links=lambda: describe_broken_links(state.peers.node_states()),
     )
     usage = UsageService(
         state.authorizer,
@@ -150,6 +152,7 @@ def create_api(
         broker.messages,
         lambda: broker.list_connections([peer.name for peer in state.peers.node_states()]),
     )
+    cluster = broker.cluster if options.cluster is not None else None
     return Api(
         node_name=options.node_name,
         limits=limits,
@@ -164,7 +167,7 @@ def create_api(
         audit=state.audit,
         backups=backups,
         abandoned=abandoned,
-        cluster=_cluster_admin(state, broker),
+        cluster=ClusterAdminService(state.authorizer, state.audit, cluster, state.stores.kv),
         usage=usage,
         metrics=metrics,
         health=health,
@@ -173,23 +176,4 @@ def create_api(
         read_latest=broker.read_latest,
         node_urls=state.peers.urls,
         last_backup=state.data_dir.last_backup,
-    )
-
-
-def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
-    kv = state.stores.kv
-
-    def node_liveness() -> dict[str, bool]:
-        return {peer.name: peer.name in state.peers.live_nodes() for peer in state.peers.node_states()}
-
-    async def remove_heartbeat(name: str) -> None:
-        if kv is not None:
-            await kv.remove_node(name)
-
-    return ClusterAdminService(
-        state.authorizer,
-        state.audit,
-        broker.cluster if state.options.cluster is not None else None,
-        node_liveness,
-        remove_heartbeat,
     )

@@ -108,6 +108,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
 
     health = HealthChecker(state, broker, certificates, started_at)
     state.peers.is_ready = lambda: not health.readiness_errors()
+    state.peers.broker_status = broker.status
     metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
     api = create_api(state, broker, health, metrics, rate_clock)
     stack.push_async_callback(api.membership.close)

@@ -255,8 +255,24 @@ class ClusterControl(Protocol):
             ConstraintError: The cluster cannot use that count.
         """
 
-    async def remove_peer(self, node: str) -> None:
-        """Permanently remove `node` from the cluster."""
+    async def remove_peer(self, node: str) -> bool:
+        """Permanently remove `node` from the cluster, and return whether it was a member."""
+
+
+class NodeRegistry(Protocol):
+    """The daemons that the cluster's store lists."""
+
+    def nodes(self) -> Collection[str]:
+        """Return the names of the nodes that have a heartbeat."""
+
+    def lease_holders(self) -> Collection[str]:
+        """Return the nodes that may still be serving."""
+
+    def removed_nodes(self) -> Collection[str]:
+        """Return the names that are marked as removed."""
+
+    async def remove_node(self, name: str) -> None:
+        """Mark a name as removed, and delete its heartbeat."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -244,9 +244,10 @@ class JetStream:
         """Delete a consumer. Return False if the nats-server that responds does not know it."""
         return bool(await self._run(lambda: _none_if_missing(self._context.delete_consumer(stream, name))))
 
-    async def remove_server(self, name: str) -> None:
-        """Remove a nats-server from the JetStream cluster if it is a member. Requires the system account."""
-        await self._run(lambda: _ignoring(self._request("SERVER.REMOVE", {"peer": name}), _SERVER_NOT_MEMBER))
+    async def remove_server(self, peer_id: str) -> bool:
+        """Remove a nats-server from the JetStream cluster, or return False if it is no member. Requires `SYS`."""
+        body = {"peer_id": peer_id}
+        return bool(await self._run(lambda: _ignoring(self._request("SERVER.REMOVE", body), _SERVER_NOT_MEMBER)))
 
     @property
     def _context(self) -> JetStreamContext:

@@ -10,7 +10,7 @@ from unibus.server.daemon.heartbeats import (
     PeerState,
     SharedSettings,
     clock_skew,
-    find_broken_links,
+    describe_broken_links,
     find_name_conflict,
     find_settings_conflict,
     node_statuses,
@@ -71,7 +71,7 @@ def test_broken_links_are_reported_by_direction_and_only_between_live_nodes() ->
         ("c", heartbeat(receiving_from=None), 1000.0),
         ("down", heartbeat(receiving_from=()), 900.0),
     )
-    assert find_broken_links(states) == ["b receives nothing from a: check the network between them"]
+    assert describe_broken_links(states) == ["b receives nothing from a: check the network between them"]
 
 
 def test_name_conflict_is_detected() -> None:

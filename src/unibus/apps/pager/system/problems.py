@@ -51,6 +51,8 @@ _CONDITIONS = {
 _CLUSTER_CONDITIONS = {
     "replica-missing": "has too few replicas",
     "history-unconfirmed": "serves history that it could not confirm",
+    "node-removed": "has a node that was removed",
+    "peer-data-loss": "has lost data",
 }
 
 

@@ -37,6 +37,7 @@ _MIN_RETRY_DELAY = 0.25
 _RETRY_DELAY_FRACTION = 0.1
 """Unfinished work is retried after this fraction of the time for which it has been unfinished."""
 _MAX_RETRY_DELAY = 600.0
+_REJOINING = "it is rejoining its stream, which takes five minutes if a node of this name was just removed"
 
 
 class Scrubber:
@@ -230,7 +231,7 @@ class Scrubber:
             if stream is not None and self._node in stream.members:
                 return await self._scrub_replica(stream)
             if stream is not None and self._cluster is not None and stream.under_replicated:
-                self._reports.set_state(name, "rebuilding")
+                self._reports.set_state(name, "rebuilding", _REJOINING)
                 if stream.cluster.desired is None:
                     await rebuild.rejoin(self._conns, stream, self._cluster.name)
                 return False

@@ -12,8 +12,9 @@ META_GROUP = "_meta_"
 
 
 class RaftNode(BaseModel):
-    """A replica's election term, and the indexes of the last entries that it has committed and applied."""
+    """A replica's id, its election term, and the indexes of the last entries that it has committed and applied."""
 
+    id: str = ""
     term: int
     committed: int
     applied: int

@@ -7,7 +7,7 @@ provably current. A write that may have been applied is never reported as reject
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Set
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -19,7 +19,7 @@ from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import retrieve_exception
 from unibus.model.api.health import ReasonCode, StoreStatus
 from unibus.server.store.interface import Append, Entry, IndexTotal, LogCounts
-from unibus.server.store.kv.entry import node_key
+from unibus.server.store.kv.entry import node_key, removed_key
 from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import REPLICA_DAMAGED, KvNode, StorageNats
 from unibus.server.store.kv.replica import open_replica
@@ -67,6 +67,7 @@ class KvStore:
         log: FilteringBoundLogger,
         clock: Callable[[], float],
         heartbeat: Callable[[], bytes],
+        is_new: bool = False,
         lease: float = LEASE_SECONDS,
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
@@ -81,6 +82,7 @@ class KvStore:
             log: The logger.
             clock: Returns Unix seconds.
             heartbeat: Returns the payload of this node's heartbeat, which is sent every second.
+            is_new: The node has never been in a cluster, so it may take the name of a removed node.
             lease: Seconds for which the replica counts as current after each successful poll or write.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
@@ -103,6 +105,7 @@ class KvStore:
             monotonic=monotonic,
             lease=lease,
             heartbeat=heartbeat,
+            is_new=is_new,
         )
         return cls(kv_node, clock)
 
@@ -136,10 +139,20 @@ class KvStore:
         """Return the nodes whose route to this node works, or None if that is unknown."""
         return self._node.roster.receiving_from()
 
+    def removed_nodes(self) -> Set[str]:
+        """Return the names that are marked as removed."""
+        return self._node.roster.removed
+
+    @property
+    def has_lost_records(self) -> bool:
+        """Whether the cluster lacks records that this node has applied."""
+        return self._node.has_lost_records
+
     async def remove_node(self, name: str) -> None:
-        """Remove a decommissioned node's heartbeat, cluster-wide."""
+        """Mark a decommissioned node as removed, and delete its heartbeat, cluster-wide."""
         self.check_current()
         async with cluster_request(OUTCOME_UNKNOWN):
+            await self._node.bucket.put(removed_key(name), b"")
             await self._node.bucket.delete(node_key(name))
 
     async def leave(self) -> None:

@@ -1,10 +1,11 @@
 """Key and value encoding for the KV engine.
 
-Keys are relative to the bucket prefix. All except `node` are written only once:
+Keys are relative to the bucket prefix. All except `node` and `removed` are written only once:
 
     log.<log>.<position>   one entry
     claim.<hash>           an empty value with a TTL, keyed by the base64url SHA-256 of its name
     node.<node>            a node's latest stored heartbeat, opaque to the store
+    removed.<node>         an empty value that marks the name of a removed node
 
 Integers are big endian, and every field is prefixed with its 4-byte length:
 
@@ -105,11 +106,16 @@ def node_key(name: str) -> str:
     return f"node.{escape(name)}"
 
 
-def parse_node_key(key: str) -> str | None:
-    """Return the node in a heartbeat's key, or None if no node writes that key."""
-    kind, _, token = key.partition(".")
+def removed_key(name: str) -> str:
+    """Return the key that marks a node as removed."""
+    return f"removed.{escape(name)}"
+
+
+def parse_node_key(key: str, kind: str = "node") -> str | None:
+    """Return the node in a key of the `kind` "node" or "removed", or None for any other key."""
+    prefix, _, token = key.partition(".")
     try:
-        return unescape(token) if kind == "node" else None
+        return unescape(token) if prefix == kind else None
     except DecodeError:
         return None
 

@@ -123,16 +123,21 @@ class BucketFollower:
         return checkpoint.sequence
 
     async def load_roster(self, until: int) -> None:
-        """Load the nodes that registered up to the sequence `until`, from the leader: a replica might omit a node.
+        """Load the removed names, and the nodes that registered up to the sequence `until`.
 
-        A node's newer heartbeat replaces its registration, so reading continues past `until`. Reading stops at the end
-        of the stream, or when a node appears for the second time after `until`.
+        They are read from the leader, because a replica might omit a node. A node's newer heartbeat replaces its
+        registration, so reading continues past `until`. Reading stops at the end of the stream, or when a node appears
+        for the second time after `until`.
         """
         messages: dict[str, StreamMessage] = {}
         sequence = 0
         while (message := await self._bucket.next_from_leader(sequence, "node.*")) is not None:
             if message.key in messages and messages[message.key].sequence > until:
                 break
+            messages[message.key] = message
+            sequence = message.sequence
+        sequence = 0
+        while (message := await self._bucket.next_from_leader(sequence, "removed.*")) is not None:
             messages[message.key] = message
             sequence = message.sequence
         self._roster.load(messages.values())

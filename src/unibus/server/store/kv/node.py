@@ -19,7 +19,7 @@ from unibus import _nats_compat as nats_compat
 from unibus._errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
-from unibus.server.store.kv.entry import node_key
+from unibus.server.store.kv.entry import node_key, removed_key
 from unibus.server.store.kv.follower import (
     REPLACED,
     AppliedEntry,
@@ -80,6 +80,7 @@ class KvNode:
         monotonic: Callable[[], float],
         lease: float,
         heartbeat: Callable[[], bytes],
+        is_new: bool,
     ) -> None:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
@@ -89,6 +90,7 @@ class KvNode:
         self.nats_server = nats_server
         self._name = bucket
         self._key = node_key(node)
+        self._mark_to_clear = removed_key(node) if is_new else None
         self._replicas = replicas
         self._log = log
         self._now = monotonic
@@ -119,6 +121,11 @@ class KvNode:
         if self._needs_replay or self.nats_server.records_damaged:
             return StorageUnavailableError(REPLICA_DAMAGED)
         return None if self.progress.is_current(self._now()) else _copy_error(self._error)
+
+    @property
+    def has_lost_records(self) -> bool:
+        """Whether the cluster lacks records that the replica has applied."""
+        return isinstance(self._error, RecordsLostError)
 
     def now(self) -> float:
         """Return the lease clock's time, for `ReplicaProgress.record_ack`."""
@@ -221,6 +228,7 @@ class KvNode:
         stream = await bucket.ensure(self._replicas)
         # A write needs a quorum, which ensures that the following reads do not go to a deposed leader.
         try:
+            await self._clear_mark(bucket)
             registered_at = await bucket.put(self._key, self._heartbeat())
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
@@ -248,6 +256,12 @@ class KvNode:
             asyncio.create_task(self._poll_loop(bucket, stream, replaying=replay), name="kv poll"),
         )
         raise nats.errors.ConnectionClosedError
+
+    async def _clear_mark(self, bucket: RecordBucket) -> None:
+        """Let a new node take over the name of a removed node."""
+        if self._mark_to_clear is not None and await bucket.next_from_leader(0, self._mark_to_clear) is not None:
+            await bucket.delete(self._mark_to_clear)
+        self._mark_to_clear = None
 
     async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:

@@ -29,7 +29,11 @@ class LatestHeartbeat(NamedTuple):
 
 
 class Roster:
-    """One node's list of all nodes. `clock` returns Unix seconds; ages use `monotonic`, because a clock can be set."""
+    """One node's list of all nodes. `clock` returns Unix seconds; ages use `monotonic`, because a clock can be set.
+
+    Attributes:
+        removed: The names that are marked as removed. Such a name has a heartbeat only if its machine has returned.
+    """
 
     def __init__(self, clock: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._clock = clock
@@ -39,6 +43,7 @@ class Roster:
         self._seen_at: dict[str, float] = {}  # when a heartbeat was last received or read
         self._direct_at: dict[str, float] = {}
         self._loaded_at = monotonic()
+        self.removed: set[str] = set()
 
     def heartbeats(self) -> dict[str, LatestHeartbeat]:
         """Return the latest heartbeat of each node."""
@@ -72,12 +77,18 @@ class Roster:
     def load(self, messages: Collection[StreamMessage]) -> None:
         """Replace the list of nodes with the nodes in the bucket's `messages`. Received heartbeats are kept."""
         self._stored.clear()
+        self.removed.clear()
         self._loaded_at = self._now()
         for message in messages:
             self.apply(message)
 
     def apply(self, message: StreamMessage) -> None:
-        """Add or remove the node of a stored heartbeat, which may be old. Other messages are ignored."""
+        """Apply a stored heartbeat, which may be old, or a mark of removal. Other messages are ignored."""
+        if (marked := parse_node_key(message.key, "removed")) is not None:
+            if message.deleted:
+                self.removed.discard(marked)
+            else:
+                self.removed.add(marked)
         if (name := parse_node_key(message.key)) is None:
             return
         if message.deleted:

@@ -1,0 +1,125 @@
+"""Any two nodes serve, also after a second fault: a crash of the survivors, or a machine that returns."""
+
+import asyncio
+import json
+import signal
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster import TIMEOUT, Cluster, Health, open_cluster
+from tests.support.two_faults import MESSAGES, crash_and_lose_n3, create_bus, read_history, remove_node, replace_node
+from unibus.deploy.hosts.health import parse_health
+from unibus.errors import ConstraintError, NotFoundError
+from unibus.server.broker.scrub.serving import MAX_WAIT_SECONDS
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        await create_bus(nodes)
+        yield nodes
+
+
+def codes(health: Health) -> set[str]:
+    return set(health["reason_codes"].values())
+
+
+def is_unconfirmed(health: Health) -> bool:
+    history = health["broker"]["history"]
+    return bool(history and history["served"] and history["unconfirmed"] and "history-unconfirmed" in codes(health))
+
+
+async def wait_unconfirmed(cluster: Cluster) -> None:
+    await cluster.wait_for(is_unconfirmed, cluster.others("n3"), timeout=TIMEOUT + MAX_WAIT_SECONDS)
+
+
+async def test_two_nodes_serve_history_after_a_power_cut(cluster: Cluster, tmp_path: Path) -> None:
+    await crash_and_lose_n3(cluster)
+    assert await read_history(cluster) == MESSAGES
+    await wait_unconfirmed(cluster)
+    async with cluster.connect_as("ada") as ada:
+        await ada.admin.backup(tmp_path / "backup")
+    await cluster["n3"].start()
+    await cluster.wait_healthy()
+
+
+@pytest.mark.slow
+async def test_history_stays_unconfirmed_after_a_restart_until_the_node_is_removed(cluster: Cluster) -> None:
+    await crash_and_lose_n3(cluster)
+    await wait_unconfirmed(cluster)
+    await cluster["n1"].stop()
+    await cluster["n1"].start()
+    await wait_unconfirmed(cluster)
+    await remove_node(cluster, "n3")
+    await cluster.wait_for(
+        lambda health: health["broker"]["ready"] and not is_unconfirmed(health), cluster.others("n3")
+    )
+    assert await read_history(cluster) == MESSAGES
+
+
+async def test_removal_works_after_the_survivors_have_restarted(cluster: Cluster) -> None:
+    survivors = cluster.others("n3")
+    await cluster["n3"].kill()
+    await asyncio.gather(*(node.stop() for node in survivors))
+    await asyncio.gather(*(node.start() for node in survivors))
+    for _ in range(2):
+        await remove_node(cluster, "n3")
+    await cluster.wait_for(lambda health: health["cluster"]["size"] == 2, survivors)
+    with pytest.raises(NotFoundError, match="no node named n7"):
+        await remove_node(cluster, "n7")
+
+    await replace_node(cluster, "n3", "n4").start()
+    await cluster.wait_healthy()
+    await cluster["n1"].kill()
+    assert await read_history(cluster) == MESSAGES
+
+
+@pytest.mark.slow
+async def test_node_whose_daemon_hangs_is_not_removed(cluster: Cluster) -> None:
+    cluster["n3"].send_signal(signal.SIGSTOP, child=False)
+    with pytest.raises(ConstraintError, match="the nats-server of n3 is still running"):
+        await remove_node(cluster, "n3")
+    cluster["n3"].send_signal(signal.SIGSTOP)  # like a power cut, this leaves the routes open
+    await remove_node(cluster, "n3")
+
+
+@pytest.mark.slow
+async def test_removed_machine_that_returns_is_reported_until_it_is_removed_again(cluster: Cluster) -> None:
+    old = cluster["n3"]
+    await old.kill()
+    await remove_node(cluster, "n3")
+    await replace_node(cluster, "n3", "n4").start()
+    await cluster.wait_healthy()
+    await restart_one_by_one(cluster)  # this ends nats-server's ban, and the nodes must read the mark again
+
+    await old.start()
+    reports = await cluster.wait_for(lambda health: codes(health) == {"node-removed"} and health["in_sync"])
+    for health in reports.values():
+        (reason,) = health["reasons"]
+        assert "disable that machine's service, run `unibus cluster remove n3` again" in reason
+        assert parse_health(503, json.dumps(health).encode()).ok, "the mark must not stop a rollout"
+    await old.kill()
+    await remove_node(cluster, "n3")
+    await cluster.wait_for(lambda health: health["status"] == "ok" and health["cluster"]["size"] == 3)
+
+
+@pytest.mark.slow
+async def test_empty_node_takes_over_a_removed_name(cluster: Cluster) -> None:
+    survivors = cluster.others("n3")
+    await cluster["n3"].kill()
+    await remove_node(cluster, "n3")
+    await asyncio.gather(*(node.stop() for node in survivors))  # this ends nats-server's ban
+    cluster["n3"].wipe()
+    await cluster.start()
+    assert await read_history(cluster) == MESSAGES
+
+
+async def restart_one_by_one(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        await node.stop()
+        await node.start()
+        await cluster.wait_healthy()

@@ -12,7 +12,8 @@ from tests.support.broker.cluster import BrokerCluster, three_brokers
 from tests.support.broker.harness import ROOM
 from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.snapshots import snapshot, stream_import
+from unibus.server.broker import stream_import
+from unibus.server.broker.snapshots import snapshot
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState

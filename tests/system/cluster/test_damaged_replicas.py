@@ -21,6 +21,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.deploy.hosts.health import describe_damage, parse_health
 from unibus.errors import ConstraintError
 from unibus.model.api.damage import DamageReport
+from unibus.server.broker.scrub.serving import MAX_WAIT_SECONDS
 from unibus.server.broker.session.stall import UNRESPONSIVE_TIMEOUT
 
 pytestmark = pytest.mark.timeout(240)
@@ -155,7 +156,13 @@ async def test_two_nodes_with_the_same_damage_are_rebuilt_from_the_third(nodes: 
 
 
 @pytest.mark.slow
-async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(nodes: Cluster) -> None:
+@pytest.mark.timeout(400)
+async def test_equally_damaged_replicas_are_never_confirmed_while_the_third_is_down(nodes: Cluster) -> None:
+    def is_served(health: Health) -> bool:
+        history = health["broker"]["history"] or {"served": False, "unconfirmed": False}
+        assert history["served"] == history["unconfirmed"]
+        return bool(history["served"])
+
     await asyncio.gather(*(node.stop() for node in nodes.nodes))
     damaged = nodes.others("n3")
     for node in damaged:
@@ -163,16 +170,15 @@ async def test_equally_damaged_replicas_are_not_trusted_while_the_third_is_down(
     for _ in range(2):  # a restart must not clear the suspicion
         await asyncio.gather(*(node.close() for node in damaged))
         await asyncio.gather(*(node.start() for node in damaged))
-        await wait_compared_without_n3(nodes)
-    async with nodes.connect_as("ada") as ada:
+        reports = await nodes.wait_for(is_served, damaged, timeout=TIMEOUT + MAX_WAIT_SECONDS)
+        assert all("history-unconfirmed" in health["reason_codes"].values() for health in reports.values())
+    async with nodes.connect_as("ada") as ada:  # this is the price of serving without the third node
         room = await ada.room("ops")
-        with pytest.raises(BrokerUnavailableError, match="could not be compared with every replica"):
-            await ada.admin.backup(nodes.base / "backup")
-        with pytest.raises((BrokerUnavailableError, TimeoutError)):
-            await asyncio.wait_for(anext(room.messages("start", follow=False)), 3)
+        assert 0 < len([message async for message in room.messages("start", follow=False)]) < len(MESSAGES)
     await nodes["n3"].start()
-    await assert_complete_reads(nodes)
     await wait_intact(nodes)
+    assert all("messages" in logged(node, "replica damaged") for node in damaged)
+    await assert_complete_reads(nodes)
 
 
 @pytest.mark.slow

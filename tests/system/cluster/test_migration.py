@@ -1,14 +1,18 @@
 """Filling a three-node cluster from an export or a backup."""
 
 import asyncio
+import os
 import shutil
 from pathlib import Path
 
 import pytest
 
 from tests.support.bus import run_bus
-from tests.support.cluster import Cluster, open_cluster
+from tests.support.cluster import Cluster, ClusterNode, open_cluster
 from tests.support.migration import SourceBus, assert_migrated, export_for_import, populate_bus
+from tests.support.polling import eventually
+from unibus.deploy.hosts.posture import NodeReport, find_availability_problem
+from unibus.model.api.health import Health
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
 pytestmark = pytest.mark.timeout(180)
@@ -47,6 +51,41 @@ async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
         first, *others = [read_replica(nodes, node.name) for node in nodes.nodes]
         assert all(other == first for other in others)
         assert first.keys() >= {"directory", "migrations", f"audit/here@{original.bus[:8]}"}
+
+
+def count_stored_bytes(node: ClusterNode) -> int:
+    return sum(path.stat().st_size for path in node.data_dir.glob("nats/jetstream/CORE/streams/ROOMS/msgs/*.blk"))
+
+
+@pytest.mark.slow
+async def test_import_ends_when_every_node_serves_the_messages(tmp_path: Path) -> None:
+    size = 80_000_000
+    async with run_bus(tmp_path / "data") as endpoint:
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
+            room = await ada.create_room("large")
+            for _ in range(100):
+                await room.send(os.urandom(size // 100))
+    settings = await export_for_import(tmp_path / "data")
+    async with open_cluster(tmp_path / "cluster") as nodes:
+
+        async def find_problem() -> str | None:
+            reports = [NodeReport(node.url, Health.model_validate(await node.health())) for node in nodes.nodes]
+            return find_availability_problem(reports)
+
+        await nodes.start()
+        importer = nodes["n1"]
+        await importer.stop()
+        importer.env |= settings
+        await importer.start()
+        await eventually(lambda: any(count_stored_bytes(node) >= size for node in nodes.nodes), timeout=90)
+        problem = await find_problem()
+        assert problem or all(count_stored_bytes(node) >= size for node in nodes.nodes)
+
+        await eventually(lambda: "imported the bus" in importer.running.stderr, timeout=90)
+        assert all(count_stored_bytes(node) >= size for node in nodes.nodes)
+        assert await find_problem() is None
+        assert not any("replica damaged" in node.running.stderr for node in nodes.nodes)
 
 
 @pytest.mark.slow

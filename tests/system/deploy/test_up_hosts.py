@@ -111,6 +111,16 @@ def test_interrupted_secret_change_is_finished(operator: Operator) -> None:
     operator.run_ok(f"{UNIBUS} send ops again")
 
 
+def test_new_secret_is_refused_before_any_step_while_a_node_is_down(operator: Operator) -> None:
+    operator.hosts.run_on("n3", "systemctl stop membershipd-cluster")
+    operator.run_ok(f"{CLUSTER} env --new-secret")
+    error = operator.run_error(UP)
+    assert "cannot be rolled out while n3 is stopped" in error
+    assert operator.hosts.run_on("n3", "systemctl is-active membershipd-cluster || true").strip() == "inactive"
+    follow_advice(operator, error, "cluster up")
+    operator.run_ok(f"{POSTURE} --require-ha")
+
+
 def test_settings_that_cannot_be_rolled_out(operator: Operator) -> None:
     operator.write_nodes_file("ROUTE_PORT=6251")
     error = operator.run_error(UP)

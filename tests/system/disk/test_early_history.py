@@ -4,6 +4,7 @@ The damage is in a middle block, which nats-server does not read when it starts.
 """
 
 import asyncio
+import math
 import os
 import shutil
 from collections import Counter
@@ -23,10 +24,10 @@ from tests.system.disk.large_store import BLOCKS, MIDDLE_FRAME, LargeStore
 from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.indexes.keeper import IndexKeeper
-from unibus.server.broker.scrub import inspection, rebuild, scrubber
+from unibus.server.broker.scrub import inspection, rebuild, scrubber, serving
 from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.loss import CHECKPOINT_FILE, read_checkpoint
+from unibus.server.broker.stream.loss import CHECKPOINT_FILE, StreamCheckpoint, read_checkpoint
 from unibus.server.broker.system_connections import SystemConnections
 
 pytestmark = pytest.mark.timeout(300)
@@ -73,6 +74,10 @@ class HeldCluster(BrokerCluster):
     def list_serving(self) -> set[str]:
         histories = {name: node.broker.status().history for name, node in self.nodes.items()}
         return {name for name, history in histories.items() if history and history.served}
+
+    def list_unconfirmed(self) -> set[str]:
+        histories = {name: node.broker.status().history for name, node in self.nodes.items()}
+        return {name for name, history in histories.items() if history and history.unconfirmed}
 
     async def wait_serving(self, *names: str) -> None:
         await eventually(lambda: self.list_serving() >= set(names), self.list_serving, RECOVERY_TIMEOUT)
@@ -225,7 +230,10 @@ async def start_two_with_the_same_cut(cluster: HeldCluster) -> None:
 
 
 @pytest.mark.slow
-async def test_replicas_with_the_same_cut_wait_for_the_third(cluster: HeldCluster) -> None:
+async def test_third_replica_that_returns_in_time_repairs_two_with_the_same_cut(
+    cluster: HeldCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(serving, "MAX_WAIT_SECONDS", math.inf)
     await start_two_with_the_same_cut(cluster)
     assert cluster.list_serving() == set()
     cluster.may_scrub.set()
@@ -235,14 +243,42 @@ async def test_replicas_with_the_same_cut_wait_for_the_third(cluster: HeldCluste
 
 
 @pytest.mark.slow
-async def test_replicas_with_the_same_cut_stay_suspect_after_a_restart(cluster: HeldCluster) -> None:
+async def test_replicas_with_the_same_cut_stay_unconfirmed_after_a_restart(cluster: HeldCluster) -> None:
     """The second start counts the cut from the outset, so the replicas do not shrink again."""
     await start_two_with_the_same_cut(cluster)
+    await cluster.wait_serving(VICTIM, HEALTHY)
+    assert cluster.list_unconfirmed() == {VICTIM, HEALTHY}
     await asyncio.gather(cluster.stop(VICTIM), cluster.stop(HEALTHY))
     cluster.may_scrub.set()
     await cluster.start_nodes(VICTIM, HEALTHY)
+    await cluster.wait_serving(VICTIM, HEALTHY)
+    assert cluster.list_unconfirmed() == {VICTIM, HEALTHY}
+
+
+@pytest.mark.slow
+async def test_count_of_a_returning_node_confirms_the_history(
+    cluster: HeldCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The scrub of a large store would take many minutes."""
+    monkeypatch.setattr(serving, "MAX_WAIT_SECONDS", 0)
+    for name in (VICTIM, HEALTHY):
+        (cluster.home / name / CHECKPOINT_FILE).write_text(StreamCheckpoint(suspect=True).model_dump_json())
+    cluster.may_load.set()
+    await cluster.start_nodes(VICTIM, HEALTHY)
+    await cluster.wait_serving(VICTIM, HEALTHY)
+    assert cluster.list_unconfirmed() == {VICTIM, HEALTHY}
+    await cluster.start_nodes(THIRD)
+    await eventually(lambda: not cluster.list_unconfirmed())
+
+
+@pytest.mark.slow
+async def test_blank_blocks_stay_withheld_after_the_wait(cluster: HeldCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(serving, "MAX_WAIT_SECONDS", 0)
+    cluster.may_load.set()
+    for name in (VICTIM, HEALTHY):
+        empty(cluster.middle_block(name))
+    await cluster.start_nodes(VICTIM, HEALTHY)
     await asyncio.gather(cluster.wait_counted(VICTIM), cluster.wait_counted(HEALTHY))
-    await eventually(lambda: "every replica" in str(cluster.nodes[HEALTHY].broker.status().reasons))
     assert cluster.list_serving() == set()
 
 

@@ -170,3 +170,41 @@ def test_own_report_is_newer_than_a_heartbeat() -> None:
     after = before | {"c": True}
     assert find_availability_problem([replicated_node("a", before), replicated_node("c", after)]) is None
     assert find_availability_problem([replicated_node("a", after), replicated_node("c", before)]) is not None
+
+
+def with_members(report: NodeReport, **changes: dict[str, object]) -> NodeReport:
+    """Change what a report says about the named members."""
+    assert report.health is not None
+    health = report.health.model_dump()
+    for member in health["cluster"]["nodes"]:
+        member.update(changes.get(member["name"], {}))
+    return NodeReport(report.url, Health.model_validate(health))
+
+
+@pytest.mark.parametrize(
+    ("names", "changes", "problem"),
+    [
+        ("abc", {"c": {"history_served": None}}, None),
+        ("abc", {"c": {"history_served": False}}, "c cannot serve history yet"),
+        ("abc", {"c": {"silent_peers": ["b"]}}, "the link between b and c is broken"),
+        ("abcde", {"b": {"silent_peers": ["c"]}, "c": {"silent_peers": ["b"]}}, None),
+        ("abcde", {"c": {"silent_peers": ["b"], "serving": False}}, None),
+        (
+            "abcde",
+            {"c": {"silent_peers": ["b"]}, "d": {"history_served": False}},
+            "d cannot serve history yet, the link between b and c is broken",
+        ),
+    ],
+)
+def test_missing_history_and_a_broken_link_each_count_as_one_lost_node(
+    names: str, changes: dict[str, dict[str, object]], problem: str | None
+) -> None:
+    report = with_members(replicated_node("a", dict.fromkeys(names, True)), **changes)
+    expected = problem and f"not highly available: {problem}, and losing another node can stop the bus"
+    assert find_availability_problem([report]) == expected
+
+
+def test_node_that_has_just_begun_to_serve_history_is_believed() -> None:
+    a, c = (replicated_node(name, dict.fromkeys("abc", True)) for name in "ac")
+    reports = [with_members(a, c={"history_served": False}), with_members(c, c={"history_served": True})]
+    assert find_availability_problem(reports) is None

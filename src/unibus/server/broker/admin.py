@@ -11,12 +11,13 @@ from unibus.errors import ConstraintError, UpgradeRequiredError
 from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.sizes import pluralize
 from unibus.model.subjects import STREAM
+from unibus.server.broker import stream_import
 from unibus.server.broker.cluster import removal
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.broker.process.status import fetch_status
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import NatsSupervisor
-from unibus.server.broker.snapshots import mirror, purged_frames, room_sizes, snapshot, stream_import
+from unibus.server.broker.snapshots import mirror, purged_frames, room_sizes, snapshot
 from unibus.server.broker.stream import floors, rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
 from unibus.server.broker.stream.limits import BLOBS_STREAM

@@ -12,6 +12,7 @@ from unibus.server.daemon.heartbeats import (
     clock_skew,
     describe_broken_links,
     find_name_conflict,
+    find_peer_problems,
     find_settings_conflict,
     node_statuses,
     parse_heartbeats,
@@ -72,6 +73,23 @@ def test_broken_links_are_reported_by_direction_and_only_between_live_nodes() ->
         ("down", heartbeat(receiving_from=()), 900.0),
     )
     assert describe_broken_links(states) == ["b receives nothing from a: check the network between them"]
+    assert [node.silent_peers for node in node_statuses(states)] == [[], ["a"], [], []]
+
+
+def test_loss_is_reported_by_the_peers_even_while_its_node_is_down() -> None:
+    states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(data_loss=True), 900.0))
+    ((reason, code),) = find_peer_problems(states, "a", removed=()).items()
+    assert (reason.partition(":")[0], code) == (
+        "b reports that the cluster has lost acknowledged data",
+        "peer-data-loss",
+    )
+    assert find_peer_problems(states, "b", removed=()) == {}
+
+
+def test_removed_name_is_reported_only_while_it_has_a_heartbeat() -> None:
+    states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(), 900.0))
+    assert find_peer_problems(states, "a", removed={"c"}) == {}
+    assert list(find_peer_problems(states, "a", removed={"b"}).values()) == ["node-removed"]
 
 
 def test_name_conflict_is_detected() -> None:

@@ -241,7 +241,10 @@ class Scrubber:
                 self._reports.set_state(name, "unverified", error.message)
             return False
         if stream is None and name == STREAM:
-            return False  # the stream is about to be created or loaded, and must not be read before it is verified
+            # The stream is about to be created, loaded or imported, and must not be read before it is verified.
+            self._history.withhold()
+            self._reports.set_state(name, "unverified")
+            return False
         self._reports.local.replicas.pop(name, None)
         self._padding_errors.pop(name, None)
         if name == RECORDS_STREAM:

@@ -11,9 +11,10 @@ from nats.js.errors import NoStreamResponseError
 from tests.support.broker.external import external_harness
 from unibus.errors import ConstraintError
 from unibus.model.subjects import STORED, STREAM
+from unibus.server.broker import stream_import
 from unibus.server.broker.scrub.inspection import describe
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.broker.snapshots import snapshot, stream_import
+from unibus.server.broker.snapshots import snapshot
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState

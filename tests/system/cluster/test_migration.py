@@ -11,8 +11,8 @@ from tests.support.bus import run_bus
 from tests.support.cluster import Cluster, ClusterNode, open_cluster
 from tests.support.migration import SourceBus, assert_migrated, export_for_import, populate_bus
 from tests.support.polling import eventually
+from unibus.client._http.health import fetch_health
 from unibus.deploy.hosts.posture import NodeReport, find_availability_problem
-from unibus.model.api.health import Health
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
 pytestmark = pytest.mark.timeout(180)
@@ -70,7 +70,7 @@ async def test_import_ends_when_every_node_serves_the_messages(tmp_path: Path) -
     async with open_cluster(tmp_path / "cluster") as nodes:
 
         async def find_problem() -> str | None:
-            reports = [NodeReport(node.url, Health.model_validate(await node.health())) for node in nodes.nodes]
+            reports = [NodeReport(node.url, await fetch_health(node.url, 5.0, nodes.tls)) for node in nodes.nodes]
             return find_availability_problem(reports)
 
         await nodes.start()

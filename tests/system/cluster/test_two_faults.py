@@ -61,7 +61,7 @@ async def test_history_stays_unconfirmed_after_a_restart_until_the_node_is_remov
     assert await read_history(cluster) == MESSAGES
 
 
-async def test_removal_works_after_the_survivors_have_restarted(cluster: Cluster) -> None:
+async def test_removal_works_after_the_survivors_have_restarted(cluster: Cluster, tmp_path: Path) -> None:
     survivors = cluster.others("n3")
     await cluster["n3"].kill()
     await asyncio.gather(*(node.stop() for node in survivors))
@@ -74,8 +74,11 @@ async def test_removal_works_after_the_survivors_have_restarted(cluster: Cluster
 
     await replace_node(cluster, "n3", "n4").start()
     await cluster.wait_healthy()
-    await cluster["n1"].kill()
-    assert await read_history(cluster) == MESSAGES
+    async with cluster.connect_as("ada", "n1") as ada:
+        await cluster["n1"].kill()
+        assert await read_history(cluster) == MESSAGES
+        await cluster.wait_for(lambda health: health["cluster"]["quorum"], cluster.others("n1"))
+        await ada.admin.backup(tmp_path / "backup")  # through another node
 
 
 @pytest.mark.slow

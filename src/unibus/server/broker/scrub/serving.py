@@ -8,8 +8,8 @@ replay. Such a node therefore waits for a missing peer, but not for ever (docs/d
 from dataclasses import dataclass
 from enum import Enum, auto
 
-MAX_WAIT_SECONDS = 30.0
-"""How long matching replicas wait for a missing node. A reader of history gives up after 60 s."""
+MAX_WAIT_SECONDS = 20.0
+"""How long matching replicas wait for a missing node. By default, a reader of history gives up after 30 s."""
 
 
 class Serving(Enum):

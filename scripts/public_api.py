@@ -145,7 +145,7 @@ def _signature(item: griffe.Object, *, wrap: bool = False) -> str:
     assert isinstance(item, griffe.Attribute)  # noqa: S101 - narrows the type
     is_declared = item.value is not None and ("class-attribute" in item.labels or "module-attribute" in item.labels)
     if is_declared and re.match(r"_\w+\(", str(item.value)):  # `unibus.sync` wraps an asyncio member
-        wrapped = re.search(r"\b(unibus|admin|queues)\.[\w.]+", str(item.value))
+        wrapped = re.search(r"\b(unibus|admin|queues)\.[\w.]+|\bconnect\b", str(item.value))
         return f"{item.name}(...)  # as {wrapped[0]}" if wrapped else f"{item.name}: {item.annotation}"
     return item.name + (f": {item.annotation}" if item.annotation else "") + (f" = {item.value}" if is_declared else "")
 

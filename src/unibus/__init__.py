@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from unibus.client.bot import Bot as Bot
     from unibus.client.client import Client as Client
     from unibus.client.client import connect as connect
+    from unibus.client.lazy import LazyClient as LazyClient
+    from unibus.client.lazy import connect_lazily as connect_lazily
     from unibus.client.messages import Attachable as Attachable
     from unibus.client.messages import Message as Message
     from unibus.client.messages import Payload as Payload
@@ -77,6 +79,7 @@ else:
             "unibus.client._signals.rules": "Signal",
             "unibus.client.bot": "Bot",
             "unibus.client.client": "Client connect",
+            "unibus.client.lazy": "LazyClient connect_lazily",
             "unibus.client.messages": "Attachable Message Payload Position Receipt RejectedFrame SendOptions",
             "unibus.client.outages": "retry_outages",
             "unibus.client.room": "Room",

@@ -12,6 +12,7 @@ The messages in `OpenItems` are those of the asyncio API, so reply to such a mes
 # ruff: noqa: SLF001 - the classes of this module share their thread
 
 import asyncio
+import os
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
@@ -24,7 +25,7 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
 
 import unibus
-import unibus.client.client  # makes mypy infer the type of `unibus.connect` before it checks this module
+import unibus.client.lazy  # makes mypy infer the types of the connect functions before it checks this module
 from unibus import admin, queues
 from unibus._loop_thread import Executor, LoopThread
 from unibus._util.iterators import fail_after_interrupt
@@ -43,6 +44,7 @@ __all__ = [
     "Devices",
     "IdempotentSender",
     "Job",
+    "LazyClient",
     "Message",
     "PublishFuture",
     "Queue",
@@ -51,6 +53,7 @@ __all__ = [
     "Spool",
     "WorkOptions",
     "connect",
+    "connect_lazily",
     "spool",
 ]
 
@@ -568,6 +571,40 @@ class Client(_Wrapper[unibus.Client]):
         self._thread.close()
 
 
+class LazyClient:
+    """A `unibus.LazyClient` whose methods block. Create it with `connect_lazily`. Provisional.
+
+    Threads share its connection, and a forked child connects again. It closes when the program exits.
+    """
+
+    def __init__(self, aio: unibus.LazyClient) -> None:
+        self._aio = aio
+        self._thread: LoopThread | None = None
+        self._locks: dict[int, threading.Lock] = {}  # by process id, because a fork can copy a held lock
+
+    def client(self) -> Client:
+        """Connect if necessary, and return the shared client; see `unibus.LazyClient.client`."""
+        thread = self._share_thread()
+        return Client(thread, thread.run(self._aio.client()))
+
+    def room(self, name: str) -> Room:
+        """Connect if necessary, and open a room; see `unibus.LazyClient.room`."""
+        client = self.client()
+        return Room(client, client.run(self._aio.room(name)))
+
+    def close(self) -> None:
+        """Disconnect. The next use connects again."""
+        if self._thread is not None:
+            self._thread.close()
+
+    def _share_thread(self) -> LoopThread:
+        with self._locks.setdefault(os.getpid(), threading.Lock()):
+            if self._thread is None or self._thread.closed:
+                self._thread = LoopThread()
+                self._thread.stack.push_async_callback(self._aio.close)
+            return self._thread
+
+
 class Spool(_Wrapper[unibus.Spool]):
     """A `unibus.Spool` whose methods block. Create it with `spool`, and again after a fork. Provisional."""
 
@@ -620,6 +657,14 @@ def _connector(open_client: Callable[P, AbstractAsyncContextManager[unibus.Clien
     return wraps(open_client, assigned=())(connect)
 
 
+def _lazy_connector(create: Callable[P, unibus.LazyClient]) -> Callable[P, LazyClient]:
+    def connect_lazily(*args: P.args, **kwargs: P.kwargs) -> LazyClient:
+        """Return a `LazyClient`, which calls `connect` with these arguments at its first use. Provisional."""
+        return LazyClient(create(*args, **kwargs))
+
+    return wraps(create, assigned=())(connect_lazily)
+
+
 def _spool_opener(open_spool: Callable[P, AbstractAsyncContextManager[unibus.Spool]]) -> Callable[P, Spool]:
     def spool(*args: P.args, **kwargs: P.kwargs) -> Spool:
         """Open a spool and return a `Spool`. Provisional.
@@ -641,6 +686,16 @@ connect = _connector(unibus.connect)
         client.room("ops").send("good evening")
 
 The arguments and errors are the same as for `unibus.connect`.
+"""
+connect_lazily = _lazy_connector(unibus.connect_lazily)
+"""Return a `LazyClient`, which connects at its first use. A web application creates it on import. Provisional.
+
+    bus = unibus.sync.connect_lazily(timeout=3, send_timeout=3)
+
+    def greet(request):
+        bus.room("ops").send("good evening")
+
+The arguments are the same as for `unibus.connect`.
 """
 spool = _spool_opener(unibus.spool)
 """Open a spool and return a `Spool`. Provisional.

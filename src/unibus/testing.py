@@ -2,6 +2,9 @@
 
 It works in both plain and async tests, and never uses the developer's profiles. Like the daemon, it needs Linux.
 
+While the plugin is enabled, the application under test and its child processes see neither the developer's profiles nor
+their `UNIBUS_*` connection settings. In a test with `unibus_bus`, they see that bus's users as profiles instead.
+
 PYTEST_DONT_REWRITE: this marker lets a test import the module before enabling the plugin.
 """
 
@@ -10,13 +13,17 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Self
 
 import pytest
 
 import unibus
 from unibus import _facade, sync
+from unibus._machine.variables import CLIENT_NAMES, PREFIX
 from unibus._util.platforms import require_server_support
+from unibus.client._config.profiles import TEST_PROFILES_VARIABLE
+from unibus.client.lazy import disconnect_lazy_clients
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
@@ -112,8 +119,43 @@ class TemporaryBus:
         self._daemon.close()
 
 
+class _BusWithProfiles(TemporaryBus):
+    def __enter__(self) -> Self:
+        unibus.profiles.save_profile(self.profile(self._users[0]))  # the first profile becomes the current one
+        return super().__enter__()
+
+    def add_user(self, handle: str) -> unibus.Profile:
+        profile = super().add_user(handle)
+        unibus.profiles.save_profile(profile)
+        return profile
+
+
+@contextmanager
+def _isolate_profiles() -> Iterator[None]:
+    with TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
+        patch.setenv(TEST_PROFILES_VARIABLE, directory)
+        for name in CLIENT_NAMES:
+            patch.delenv(PREFIX + name, raising=False)
+        disconnect_lazy_clients()
+        try:
+            yield
+        finally:
+            disconnect_lazy_clients()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Hide the developer's bus from the whole session, including the tests that do not use `unibus_bus`."""
+    stack = ExitStack()
+    stack.enter_context(_isolate_profiles())
+    config.add_cleanup(stack.close)
+
+
 @pytest.fixture
 def unibus_bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemporaryBus]:
-    """A new bus on which alice, the admin, and bob share the room "ops"."""
-    with TemporaryBus(tmp_path_factory.mktemp("unibus")) as bus:
+    """A new bus on which alice, the admin, and bob share the room "ops".
+
+    Each user, including those from `add_user`, has a profile of the same name, and alice's is the current profile.
+    Lazy clients connect again in each test.
+    """
+    with _isolate_profiles(), _BusWithProfiles(tmp_path_factory.mktemp("unibus")) as bus:
         yield bus

@@ -1,6 +1,7 @@
-"""Runs examples/shop.py under `uvicorn --workers 2`, and as a worker."""
+"""Runs examples/shop.py under `uvicorn --workers 2`, as a worker, and under its own tests."""
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ import pytest
 from tests.support.cli import CliUser
 from tests.support.paths import ROOT
 from tests.support.polling import wait_until
+from unibus import profiles
 from unibus.deploy.ports import free_ports
 from unibus.testing import TemporaryBus
 
@@ -31,12 +33,27 @@ app.get("/pid")(lambda: os.getpid())
 """
 
 
+@pytest.fixture
+def bus(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TemporaryBus]:
+    """The guide's users and their profiles. Only packer is in the room yet."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    with TemporaryBus(tmp_path, ["alice", "packer"], "shop") as bus:
+        profiles.save_profile(bus.add_user("web"))
+        profiles.save_profile(bus.profile("packer"))
+        yield bus
+
+
+def create_user(home: Path) -> CliUser:
+    user = CliUser(home, program=Path(sys.executable))
+    user.environment["XDG_CONFIG_HOME"] = os.environ["XDG_CONFIG_HOME"]
+    return user
+
+
 @contextmanager
-def run_shop(bus: TemporaryBus, home: Path) -> Iterator[list[HTTPConnection]]:
+def run_shop(home: Path) -> Iterator[list[HTTPConnection]]:
     """Yield an open connection to each of the two workers."""
-    user = CliUser(home, bus.url)
+    user = create_user(home)
     user.write("shop_with_pid.py", APP_WITH_PID)
-    user.environment["UNIBUS_IDENTITY"] = str(bus.profile("bob").identity)
     user.environment["PYTHONPATH"] = str(ROOT / "examples")
     (port,) = free_ports(1)
     command = [sys.executable, "-m", "uvicorn", "shop_with_pid:app", "--workers=2", f"--port={port}"]
@@ -65,7 +82,11 @@ def call(worker: HTTPConnection, path: str, number: int | None = None) -> tuple[
         order = {"id": str(UUID(int=number)), "item": f"item {number}"}
         worker.request("POST", path, json.dumps(order), {"Content-Type": "application/json"})
     response = worker.getresponse()
-    return response.status, json.load(response)
+    body = response.read()
+    if response.status == 500:
+        worker.close()  # as uvicorn does
+        return 500, body
+    return response.status, json.loads(body)
 
 
 def post_order(worker: HTTPConnection, number: int) -> int:
@@ -78,39 +99,58 @@ def store_order(worker: HTTPConnection, number: int) -> None:
     wait_until(lambda: post_order(worker, number) == 200, f"order {number}", TIMEOUT)
 
 
-def test_orders_are_stored_once_across_workers_and_outages(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    with TemporaryBus(tmp_path) as bus:
-        bus.stop()
-        with run_shop(bus, tmp_path / "shop") as workers:
-            assert post_order(workers[0], 0) == 503
-            bus.start()
-            for number in range(20):
-                workers.reverse()
-                for worker in workers:
-                    store_order(worker, number)
-
-            bus.stop()
-            assert post_order(workers[1], 20) == 503
-            bus.start()
+def test_orders_are_stored_once_across_workers_and_outages(
+    bus: TemporaryBus, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    bus.room.add("web")
+    bus.stop()
+    with run_shop(tmp_path / "shop") as workers:
+        assert post_order(workers[0], 0) == 503
+        bus.start()
+        for number in range(20):
+            workers.reverse()
             for worker in workers:
-                store_order(worker, 20)
-        items = [message.json()["item"] for message in bus.room.history()]
+                store_order(worker, number)
+        url = call(workers[0], "/orders", 0)[1]["url"]
+
+        bus.stop()
+        assert post_order(workers[1], 20) == 503
+        assert call(workers[1], url)[0] == 503
+        bus.start()
+        for worker in workers:
+            store_order(worker, 20)
+    items = [message.json()["item"] for message in bus.room.history()]
     assert items == [f"item {number}" for number in range(21)]
     assert "Traceback" not in capfd.readouterr().err
 
 
-def test_order_is_followed_until_a_stopping_worker_has_packed_it(tmp_path: Path) -> None:
-    with TemporaryBus(tmp_path) as bus, run_shop(bus, tmp_path / "shop") as (first, second):
+def test_order_is_followed_until_a_stopping_worker_has_packed_it(bus: TemporaryBus, tmp_path: Path) -> None:
+    bus.room.add("web")
+    with run_shop(tmp_path / "shop") as (first, second):
         store_order(first, 1)
         url = call(first, "/orders", 1)[1]["url"]
         wait_until(lambda: call(second, url)[1] == {"state": "waiting", "result": None}, "the order", TIMEOUT)
         assert call(second, "/orders/unknown")[0] == 404
 
-        user = CliUser(tmp_path / "packer", bus.url, program=Path(sys.executable))
-        user.environment["UNIBUS_IDENTITY"] = str(bus.profile("bob").identity)
+        user = create_user(tmp_path / "packer")
         packer = user.start(str(ROOT / "examples" / "shop.py"))
         wait_until(lambda: call(second, url)[1].get("state") in {"running", "done"}, "the worker", TIMEOUT)
         packer.terminate()
         result = user.finish(packer)
-        assert (result.status, result.err) == (0, "")
+        assert result.status == 0
+        assert all(" INFO " in line for line in result.err.splitlines()), result.err
         assert call(first, url) == (200, {"state": "done", "result": "packed item 1"})
+
+
+def test_application_recovers_once_its_user_is_in_the_room(bus: TemporaryBus, tmp_path: Path) -> None:
+    with run_shop(tmp_path / "shop") as workers:
+        assert [call(worker, "/orders", 1)[0] for worker in workers] == [500, 500]
+        bus.room.add("web")
+        assert [call(worker, "/orders", 1)[0] for worker in workers] == [200, 200]
+
+
+def test_guide_shows_the_examples_own_test() -> None:
+    guide = (ROOT / "docs/how-to/python.md").read_text()
+    excerpt = guide.partition("### Test the application")[2].split("```")[1].removeprefix("python\n")
+    assert excerpt in (ROOT / "examples/test_shop.py").read_text()
+    subprocess.run([sys.executable, "-m", "pytest", ROOT / "examples/test_shop.py"], check=True)

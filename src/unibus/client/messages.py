@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack
+from typing import Any, NamedTuple, Protocol, Self, TypedDict, TypeVar, Unpack, overload
 
 from pydantic import BaseModel
 from pydantic_core import to_jsonable_python
@@ -13,7 +13,8 @@ from pydantic_core import to_jsonable_python
 from unibus._errors import FramesExpiredError, HistoryUnreadableError
 from unibus._util.times import UNIX_EPOCH
 from unibus.client._checkpoint import NO_CHECKPOINT, Checkpoint
-from unibus.crypto.encoding import dump_json, load_json
+from unibus.client._payloads import parse_payload
+from unibus.crypto.encoding import dump_json
 from unibus.crypto.frames import Envelope, MessageWithHeaders
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import FrameMissingError, InvalidInputError, LimitReachedError, TooLargeError, UnibusError
@@ -41,7 +42,7 @@ SignalPayload = str | bytes | dict[str, Any] | list[Any] | BaseModel
 """What signals, requests and their replies accept: any `Payload` but an `Alert`, which needs a message's headers."""
 
 log = logging.getLogger("unibus.client")
-_MAX_PAYLOAD_DEPTH = 256  # generous, but well within Python's recursion limit
+T = TypeVar("T")
 
 
 class Position(NamedTuple):
@@ -149,14 +150,6 @@ def _to_json(data: dict[str, Any] | list[Any] | BaseModel) -> bytes:
         return dump_json(data)  # pydantic would change some plain values, such as the key None to "None"
     except TypeError:
         return dump_json(to_jsonable_python(data, by_alias=True))
-
-
-def parse_payload(data: bytes, label: str) -> Any:
-    """Parse a payload as JSON. `label` names its message, request or signal in the error."""
-    try:
-        return load_json(data, max_depth=_MAX_PAYLOAD_DEPTH, big_integers=True)
-    except InvalidInputError as error:
-        raise InvalidInputError(f"{label} is not valid JSON") from error
 
 
 class Attachable(Protocol):
@@ -482,16 +475,26 @@ class Message:
         """Whether the message has been deleted since it was read, as far as this client knows."""
         return self._room is not None and self._room._is_deleted(self.sender_id, self.id)  # noqa: SLF001 - not public
 
-    def json(self) -> Any:
+    @overload
+    def json(self) -> Any: ...
+    @overload
+    def json(self, model: type[T]) -> T: ...
+    def json(self, model: type[T] | None = None) -> Any:
         """Parse the payload as JSON, whatever its content type.
 
+            order = message.json(Order)
+
+        Args:
+            model: A pydantic model, or another type that pydantic can validate. Provisional.
+
         Returns:
-            The parsed value.
+            The parsed value, or an instance of `model`.
 
         Raises:
-            InvalidInputError: The payload is not valid JSON, or is nested more than 256 levels deep.
+            InvalidInputError: The payload is not valid JSON, is nested more than 256 levels deep, or does not fit
+                `model`. The message names fields, but no values. With a `model`, the error fails a job without a retry.
         """
-        return parse_payload(self.data, f"message {self.position} from {self.handle}")
+        return parse_payload(self.data, f"message {self.position} from {self.handle}", model)
 
     async def reply(
         self, data: Payload, *, idempotency_key: str | None = None, **options: Unpack[SendOptions]

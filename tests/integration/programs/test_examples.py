@@ -45,6 +45,7 @@ def test_every_example_is_tested() -> None:
         "password.py",
         "shop.py",  # in tests/system/test_fastapi_example.py
         "test_echo.py",
+        "test_shop.py",  # likewise
         "thermometer.py",
     }
 

@@ -326,3 +326,28 @@ def test_request_that_was_sent_is_no_outage(bus: TemporaryBus, room: sync.Room, 
     with bus.run_bot(bot, handle), pytest.raises(ReplyTimeoutError) as raised:
         room.request(handle, "ping", timeout=3)
     assert isinstance(raised.value, UnavailableError) != received.is_set()
+
+
+def test_invalid_payload_fails_a_job_at_once_and_declines_a_request(
+    bus: TemporaryBus, room: sync.Room, handle: str
+) -> None:
+    bot = Bot()
+
+    @bot.on_request
+    async def add(request: Request) -> str:
+        return str(sum(request.json(list[int])))
+
+    with bus.run_bot(bot, handle):
+        assert room.request(handle, [1, 2], timeout=TIMEOUT) == b"3"
+        with pytest.raises(RequestDeclinedError):
+            room.request(handle, ["one"], timeout=TIMEOUT)
+    queue = room.queue("q")
+    stop = threading.Event()
+    with ThreadPoolExecutor() as threads:
+        threads.submit(queue.work, lambda job: str(sum(job.json(list[int]))), stop=stop)
+        try:
+            with pytest.raises(JobError, match=r"0 \(int_parsing\)"):
+                queue.submit(["one"], timeout=TIMEOUT)
+        finally:
+            stop.set()
+    assert [job.attempts for job in queue.jobs()] == [1]

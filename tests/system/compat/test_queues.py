@@ -88,6 +88,25 @@ def test_job_is_followed_by_its_id_while_both_releases_try_it(old: Path, home: H
     assert jobs_of(home, "failed") == jobs_of(home, "finished") == ["upgrade", "rollback"]
 
 
+@against(PREVIOUS)
+def test_old_worker_agrees_that_five_stops_have_failed_a_job(old: Path, home: Home) -> None:
+    old_home = Home(home.path, home.url, [old])
+    (home.path / "started").touch()
+    home.run("queue submit jobs --queue q --no-wait long")
+    command = ("work", "jobs", "--queue=q", "--shutdown-timeout=0", "--", "sh", "-c", "echo run >> started; sleep 100")
+    for count, release in enumerate([home, old_home, home, old_home, home], start=1):
+        with release.running("ada", *command):
+            wait_until(lambda: len(jobs_of(home, "started")) == count, "the job's start")  # noqa: B023 - called at once
+    with working(home, "q", "new"):
+        home.run("queue submit jobs --queue q next")
+    with working(old_home, "q", "old"):
+        old_home.run("queue submit jobs --queue q last")
+    assert (jobs_of(home, "new"), jobs_of(home, "old")) == (["next"], ["last"])
+    [job] = old_home.run("queue show jobs --queue q")
+    assert job["state"] == "failed"
+    assert "stopped 5 times" in job["error"]
+
+
 @against(OLDEST)
 def test_workers_take_over_from_each_other(old: Path, home: Home) -> None:
     old_home = Home(home.path, home.url, [old])

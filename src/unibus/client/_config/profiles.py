@@ -32,6 +32,8 @@ from unibus.model.names import HANDLE
 
 DEFAULT_NAME = "default"
 DEFAULT_URL = "http://127.0.0.1:8470"
+TEST_PROFILES_VARIABLE = "UNIBUS_TEST_PROFILES"
+"""Replaces the configuration directory. `unibus.testing` sets a variable, so that child processes are isolated too."""
 _PATH_FIELDS = ("identity", "ca", "client_cert", "state")
 _BUS_ID = re.compile(r"[A-Za-z0-9_-]{43}")
 _FORMAT = FileFormat("profile", "you must give its URL, identity file and other settings again")
@@ -414,6 +416,8 @@ def _same_files(a: Profile, b: Profile) -> bool:
 
 
 def _find_config_dir() -> Path | None:
+    if directory := os.environ.get(TEST_PROFILES_VARIABLE):
+        return Path(directory)
     try:
         # Older releases of platformdirs return "~/..." instead of raising.
         return platformdirs.user_config_path("unibus", appauthor=False, roaming=True).expanduser()

@@ -12,15 +12,17 @@ from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from unibus._errors import FrameInvalidError
 from unibus._util.tasks import resolve_future
+from unibus.client._payloads import parse_payload
 from unibus.client._signals.rules import DECLINED, ID_BYTES, REPLY, DirectSignal, check_size
-from unibus.client.messages import SignalPayload, parse_payload, to_bytes
+from unibus.client.messages import SignalPayload, to_bytes
 from unibus.crypto.encoding import b64u
 from unibus.errors import NoRespondersError, RequestDeclinedError, UnibusError
 
+T = TypeVar("T")
 ReplySender = Callable[[str, DirectSignal], Awaitable[None]]
 
 
@@ -49,16 +51,24 @@ class Request:
         """The payload decoded as UTF-8, with invalid bytes replaced."""
         return self.data.decode(errors="replace")
 
-    def json(self) -> Any:
+    @overload
+    def json(self) -> Any: ...
+    @overload
+    def json(self, model: type[T]) -> T: ...
+    def json(self, model: type[T] | None = None) -> Any:
         """Parse the payload as JSON.
 
+        Args:
+            model: A pydantic model, or another type that pydantic can validate. Provisional.
+
         Returns:
-            The parsed value.
+            The parsed value, or an instance of `model`.
 
         Raises:
-            InvalidInputError: The payload is not valid JSON, or is nested more than 256 levels deep.
+            InvalidInputError: The payload is not valid JSON, is nested more than 256 levels deep, or does not fit
+                `model`. The message names fields, but no values.
         """
-        return parse_payload(self.data, f"the request from {self.handle}")
+        return parse_payload(self.data, f"the request from {self.handle}", model)
 
     async def reply(self, data: SignalPayload) -> None:
         """Send a reply. The requester uses the first reply. If the bus is unavailable, the reply is dropped.

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from unibus._errors import FrameInvalidError, SignalStaleError
-from unibus.client.messages import parse_payload
+from unibus.client._payloads import parse_payload
 from unibus.crypto.frames import FRAME_OVERHEAD, MESSAGE_OVERHEAD, FrameContent
 from unibus.errors import TooLargeError
 from unibus.model.subjects import ALL

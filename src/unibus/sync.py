@@ -691,9 +691,7 @@ connect_lazily = _lazy_connector(unibus.connect_lazily)
 """Return a `LazyClient`, which connects at its first use. A web application creates it on import. Provisional.
 
     bus = unibus.sync.connect_lazily(timeout=3, send_timeout=3)
-
-    def greet(request):
-        bus.room("ops").send("good evening")
+    bus.room("ops").send("good evening")  # in each request
 
 The arguments are the same as for `unibus.connect`.
 """

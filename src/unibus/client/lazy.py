@@ -127,10 +127,8 @@ connect_lazily = _lazy_connector(connect)
 """Return a `LazyClient`, which connects at its first use. A web application creates it on import. Provisional.
 
     bus = unibus.connect_lazily(timeout=3, send_timeout=3)
-
-    async def place_order(order):
-        room = await bus.room("shop")
-        await room.queue("orders", workers=["packer"]).enqueue(order)
+    room = await bus.room("ops")  # in each request
+    await room.send("good morning")
 
 The arguments are the same as for `connect`. Neither they nor the environment are read before the first use.
 """

@@ -1,4 +1,4 @@
-"""A node works with a real nats-server of an older series, and warns about it in its log and in `unibus doctor`."""
+"""A node refuses to start a real nats-server of an older series, and warns about a series that is untested."""
 
 import asyncio
 from pathlib import Path
@@ -8,20 +8,32 @@ import pytest
 from tests.support.broker.external import external_harness
 from tests.support.builders import identity
 from tests.support.bus import run_bus
-from tests.support.cli import CliUser
+from tests.support.cli import DAEMON, CliUser
 from tests.support.nats_server import OLDER_NATS_SERVER
 from unibus.client._config.identity_file import save_identity
 from unibus.client.setup.doctor import check_broker
+from unibus.deploy.ports import free_ports
 from unibus.server.broker.process import binary
 
 WARNING = "nats-server should be replaced"
 
 
-async def test_own_nats_server_of_an_older_series_is_only_a_warning(tmp_path: Path) -> None:
-    async with run_bus(tmp_path / "data", f"--nats-server={OLDER_NATS_SERVER}", users=["ada"], process=True) as bus:
+def test_own_nats_server_of_an_older_series_is_refused(tmp_path: Path) -> None:
+    http, nats = free_ports(2)
+    flags = [f"--http-bind=127.0.0.1:{http}", f"--nats-bind=127.0.0.1:{nats}", f"--nats-server={OLDER_NATS_SERVER}"]
+    result = CliUser(tmp_path, program=DAEMON).run("--data-dir=data", *flags)
+    assert result.status == 1
+    assert "is nats-server 2.14.2, but 2.15 or newer is needed" in result.err
+
+
+async def test_own_nats_server_of_a_newer_series_is_only_a_warning(tmp_path: Path) -> None:
+    newer = tmp_path / "nats-server"
+    newer.write_bytes(binary.find(None).read_bytes().replace(b"2.15.", b"2.99."))
+    newer.chmod(0o700)
+    async with run_bus(tmp_path / "data", f"--nats-server={newer}", users=["ada"], process=True) as bus:
         entry = await bus.daemon.wait_for_log(WARNING)
         assert entry["level"] == "warning"
-        assert "nats-server 2.14.2 is not of the tested series" in str(entry["reason"])
+        assert "is not of the tested series" in str(entry["reason"])
 
         ada = CliUser(tmp_path / "ada", bus.url)
         save_identity(identity("ada"), ada.identity)

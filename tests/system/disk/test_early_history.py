@@ -24,6 +24,7 @@ from tests.system.disk.large_store import BLOCKS, MIDDLE_FRAME, LargeStore
 from unibus._errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.indexes.keeper import IndexKeeper
+from unibus.server.broker.process import binary
 from unibus.server.broker.scrub import inspection, rebuild, scrubber, serving
 from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement
 from unibus.server.broker.stream import rooms_stream
@@ -323,7 +324,10 @@ async def test_node_whose_keeper_has_a_problem_waits_for_its_scrub(
 
 
 @pytest.mark.slow
-async def test_only_the_node_with_an_untested_nats_server_waits_for_its_scrub(cluster: HeldCluster) -> None:
+async def test_only_the_node_with_an_untested_nats_server_waits_for_its_scrub(
+    cluster: HeldCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(binary, "MIN_EMBEDDED_VERSION", (2, 14))  # no newer series exists yet
     cluster.binaries[VICTIM] = OLDER_NATS_SERVER
     cluster.may_load.set()
     await cluster.start_nodes()

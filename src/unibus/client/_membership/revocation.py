@@ -137,9 +137,11 @@ async def review(
             report(error)
 
     try:
-        records = await fetch_records(context.api, context.directory)
-        reviewer = reviewer.with_added_devices(records)
-        result.changes.extend(reviewer.describe_directory(reviewer.select_directory(records)))
+        # For another user, only grants are reviewed, and in the directory only an admin can sign one.
+        if reviewer.is_own or any(map(context.directory.was_ever_admin, users)):
+            records = await fetch_records(context.api, context.directory)
+            reviewer = reviewer.with_added_devices(records)
+            result.changes.extend(reviewer.describe_directory(reviewer.select_directory(records)))
         fetch_page = partial(context.api.list_rooms, former=reviewer.is_own)
         rooms = await list_rooms(fetch_page, context.trust_store, fetch, report, lambda _, error: report(error))
         left = {room.name for room in rooms if context.user not in room.roles}

@@ -1,6 +1,7 @@
 """Throttles writes of the trust store: immediate when idle, at most one per second under load.
 
-Each write syncs the disk. A killed process loses at most `FLUSH_INTERVAL` seconds of replay state.
+Each write replaces the whole file and syncs the disk, so a large file is written less often. A killed process loses at
+most `MAX_FLUSH_INTERVAL` seconds of replay state.
 """
 
 import asyncio
@@ -12,6 +13,8 @@ from unibus.client._state.trust_store import TrustStore
 from unibus.errors import UnibusError
 
 FLUSH_INTERVAL = 1.0  # seconds
+MAX_FLUSH_INTERVAL = 10.0  # seconds
+MAX_BYTES_PER_SECOND = 100_000
 
 log = logging.getLogger("unibus.client")
 
@@ -61,7 +64,8 @@ class StateFlusher:
             log.warning("cannot save the client state: %s", error.message)
 
     async def _save(self) -> None:
-        self._due_at = self._loop.time() + self._interval
+        interval_for_size = min(self.trust_store.file_size / MAX_BYTES_PER_SECOND, MAX_FLUSH_INTERVAL)
+        self._due_at = self._loop.time() + max(self._interval, interval_for_size)
         try:
             await self.trust_store.save()
         except UnibusError:

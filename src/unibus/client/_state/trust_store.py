@@ -245,6 +245,11 @@ class TrustStore:
         """Make the next `save` look for changes."""
         self._dirty = True
 
+    @property
+    def file_size(self) -> int:
+        """The file's size in bytes, as last read or written."""
+        return len(self._content or b"")
+
     async def save(self) -> None:
         """Write any changes, merged with those of other processes. Locking and syncing happen in a thread.
 

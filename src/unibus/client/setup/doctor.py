@@ -55,8 +55,10 @@ CHECKS = (
     "websocket",
     "broker",
     "storage",
+    "users",
 )
 TIMEOUT = 5.0
+MAX_ADVISED_USERS = 3000
 _TRANSPORT_FIXES = {
     "nats": "open that port unless it is closed on purpose, or give the node its forwarded address (--nats-advertise)",
     "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
@@ -121,6 +123,7 @@ async def _run_checks(
         yield Check(
             "identity", "ok", f"{identity.device.nkey[:12]}… is a device of {directory.handle_of(replica.user)}"
         )
+        yield _check_users(directory, replica.user)
         if directory.is_backup_user(replica.user):
             checks = [
                 Check(name, "skip", "does not apply to a user with the backup role")
@@ -218,6 +221,16 @@ async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusV
         raise WrongBusError(f"this node serves the bus {bus}, not {expected_bus}; check the URL and the profile")
     await api.list_rooms("")
     return view, bus
+
+
+def _check_users(directory: Directory, user: str) -> Check:
+    detail = f"the bus has {len(directory.users):,} users, counting revoked ones"
+    if not directory.is_admin(user):
+        return Check("users", "skip", "applies only to admins")
+    if len(directory.users) <= MAX_ADVISED_USERS:
+        return Check("users", "ok", detail)
+    advice = "put further machines on another bus (docs/explanation/scaling.md)"
+    return Check("users", "warn", f"{detail}, and each new client downloads and verifies them all; {advice}")
 
 
 def _check_recovery(directory: Directory, user: str) -> Check:

@@ -264,6 +264,10 @@ class DirectoryState:
         """Return whether `user` was an active admin after record `sequence`."""
         return self.active_at(user, sequence) and bisect_right(self._admin_intervals.get(user, ()), sequence) % 2 == 1
 
+    def was_ever_admin(self, user: str) -> bool:
+        """Return whether `user` is or was an admin."""
+        return user in self._admin_intervals
+
     def latest_admin_time(self, after: int) -> int:
         """Return the latest Unix time that an admin signed after record `after`, or 0. Only admins are trusted."""
         index = bisect_right(self._admin_times, after, key=itemgetter(0))

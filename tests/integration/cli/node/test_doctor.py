@@ -112,6 +112,25 @@ def test_profile_of_another_bus_is_detected(add_user: UserFactory) -> None:
     assert f"not {'A' * 43}" in failures(user.run("--json", "doctor").out)["identity"]
 
 
+def test_many_users_are_only_a_warning_for_admins(ada: CliUser, add_user: UserFactory) -> None:
+    def run_doctor(user: CliUser, limit: int) -> Any:
+        program = (
+            f"from unibus.client.setup import doctor; doctor.MAX_ADVISED_USERS = {limit}; "
+            "from unibus.cli.start import command; command()"
+        )
+        python = CliUser(user.home, user.environment["UNIBUS_URL"], program=Path(sys.executable))
+        rows = python.run_ok("-c", program, "--json", "doctor").splitlines()
+        return next(row for row in map(json.loads, rows) if row["check"] == "users")
+
+    member = add_user("counted")
+    add_user("retired")
+    count = len(ada.run_json("user", "list"))
+    ada.run_ok("user", "revoke", "retired")
+    assert run_doctor(ada, count + 100)["status"] == "ok"
+    assert run_doctor(ada, count - 1)["status"] == "warn"
+    assert run_doctor(member, count - 1)["status"] == "skip"
+
+
 def test_large_store_is_only_a_warning(ada: CliUser, room: str) -> None:
     def run_doctor() -> Any:
         """Return the result for storage, with a threshold of 100 kB."""

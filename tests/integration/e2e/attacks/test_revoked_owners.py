@@ -1,13 +1,16 @@
 """A revoked owner and the server cannot add a member to a room that the revoker can write to."""
 
 from copy import deepcopy
+from typing import Any
 
 import pytest
 
 from tests.integration.client.fake_control_plane import respond_with, serve_control_plane
-from tests.support.builders import identity, user
+from tests.support.builders import first_identity, identity, user
 from tests.support.world import base_world
 from unibus import connect
+from unibus.client._logs.history import fetch_records
+from unibus.client._membership import revocation
 from unibus.errors import VerificationError
 from unibus.model.bodies import UserRole
 from unibus.model.records import room_log
@@ -63,3 +66,25 @@ async def test_one_invalid_log_does_not_keep_other_rooms_from_rotating() -> None
         result = await ada.admin.revoke_user("cyd")
     assert not result.complete
     assert [(room.name, room.status) for room in result.rooms] == [("plans", "rotated")]
+
+
+@pytest.mark.parametrize("was_admin", [False, True])
+async def test_directory_is_reviewed_only_for_a_former_admin(monkeypatch: pytest.MonkeyPatch, was_admin: bool) -> None:
+    world = base_world()
+    if was_admin:
+        ada_signs = world.signer("ada").sign_directory_record
+        world.append(ada_signs(world.directory, UserRole(user=user("cyd"), role="admin")))
+        world.append(world.sign_add_user("accomplice", first_identity("accomplice"), by="cyd"))
+        world.append(ada_signs(world.directory, UserRole(user=user("cyd"), role="member")))
+    downloads = []
+
+    async def record_download(api: Any, log: Any) -> Any:
+        downloads.append(type(log))
+        return await fetch_records(api, log)
+
+    monkeypatch.setattr(revocation, "fetch_records", record_download)
+    async with serve_control_plane(world) as server, connect(server.url, identity("ada")) as ada:
+        result = await ada.admin.revoke_user("cyd")
+    assert result.complete
+    assert (type(world.directory) in downloads) == was_admin
+    assert [change.undo for change in result.changes] == [("unibus user revoke accomplice",)] * was_admin

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.polling import eventually
+from unibus.client._state import flusher as flusher_module
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
@@ -39,6 +40,18 @@ async def test_first_change_is_immediate_and_close_flushes(tmp_path: Path) -> No
     await flusher.close()
     assert saved_sequence(path) == 3
     await flusher.close()
+
+
+async def test_large_file_is_saved_less_often_but_within_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(flusher_module, "MAX_BYTES_PER_SECOND", 0.001)
+    monkeypatch.setattr(flusher_module, "MAX_FLUSH_INTERVAL", 2.0)
+    flusher = create_flusher(path := tmp_path / "state.json", 0)
+    for sequence in (1, 2, 3):
+        await record_frame(flusher, sequence)
+    assert saved_sequence(path) < 3
+    await eventually(lambda: saved_sequence(path) == 3)
 
 
 async def test_pending_change_is_flushed_by_timer(tmp_path: Path) -> None:

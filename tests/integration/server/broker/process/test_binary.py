@@ -27,9 +27,7 @@ async def test_bundled_server_is_of_the_tested_series() -> None:
         ("2.12.11", False, {"advisories"}),
         ("2.12.12", False, set()),
         ("2.14.0", False, {"advisories"}),
-        ("2.14.2", True, {"advisories", "tested series", "will refuse"}),
         ("2.14.3", False, set()),
-        ("2.14.3", True, {"tested series", "will refuse"}),
         ("2.15.0-RC.1", True, set()),
         ("2.150.0", True, {"tested series"}),
         ("3.15.0", True, {"tested series"}),
@@ -38,12 +36,12 @@ async def test_bundled_server_is_of_the_tested_series() -> None:
 )
 def test_version_warnings(version: str, is_embedded: bool, expected: set[str]) -> None:
     warnings = " ".join(binary.list_version_warnings(version, is_embedded=is_embedded))
-    assert {words for words in ("advisories", "tested series", "will refuse") if words in warnings} == expected
+    assert {words for words in ("advisories", "tested series") if words in warnings} == expected
 
 
 async def test_old_version_is_rejected(tmp_path: Path) -> None:
-    old = _program(tmp_path / "old", "#!/bin/sh\necho nats-server: v2.12.5\n")
-    with pytest.raises(StartupError, match=r"is nats-server 2\.12\.5, but 2\.12\.6 or newer is needed"):
+    old = _program(tmp_path / "old", "#!/bin/sh\necho nats-server: v2.14.9\n")
+    with pytest.raises(StartupError, match=r"is nats-server 2\.14\.9, but 2\.15 or newer is needed"):
         await binary.check_version(old)
 
 

@@ -71,7 +71,7 @@ def build_alert(room: str, silent: list[str], announced: list[str] | None, total
     )
 
 
-async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
+async def watch(fleet_name: str, alerts_name: str, pings_name: str, interval: int) -> None:
     """Poll until the bus fails. The next call starts afresh, because no machine could report during the outage."""
     ping = unibus.Alert(
         "Watching.", sequence_id=f"{fleet_name}-watcher", status="resolved", expect=OVERDUE_POLLS * interval
@@ -82,6 +82,7 @@ async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
     async with unibus.connect(bot=True, timeout=interval) as client:  # so that a longer outage raises an error
         fleet = await client.room(fleet_name)
         alerts = await client.room(alerts_name)
+        pings = await client.room(pings_name)
         for number in count():
             polls.append(await poll(fleet))
             if len(polls) == polls.maxlen:
@@ -90,7 +91,7 @@ async def watch(fleet_name: str, alerts_name: str, interval: int) -> None:
                 if silent != announced or (silent and number % REPEAT_POLLS == 0):
                     await alerts.send(build_alert(fleet_name, silent, announced, len(polls[-1])))
                     announced = silent
-                await alerts.send(ping)  # last, so that a program that keeps starting afresh becomes overdue
+                await pings.send(ping)  # last, so that a program that keeps starting afresh becomes overdue
             await asyncio.sleep(interval)
 
 
@@ -98,13 +99,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--room", default="fleet", help="the room of the reports (default: %(default)s)")
     parser.add_argument("--alerts", default="alerts", help="the room for the alert (default: %(default)s)")
+    parser.add_argument("--pings", default="pings", help="the room for this program's pings (default: %(default)s)")
     parser.add_argument("--interval", type=int, default=60, help="seconds between a machine's reports (default: 60)")
     options = parser.parse_args()
     if options.interval < 1:
         parser.error("--interval must be at least 1")
+    watch_until_outage = partial(watch, options.room, options.alerts, options.pings, options.interval)
     try:
         with suppress(KeyboardInterrupt):
-            asyncio.run(unibus.retry_outages(partial(watch, options.room, options.alerts, options.interval)))
+            asyncio.run(unibus.retry_outages(watch_until_outage))
     except unibus.UnibusError as error:
         sys.exit(f"cannot watch {options.room}: {error}")
 

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     )
     from unibus.client.setup.bootstrap import create_bus
     from unibus.client.setup.join import redeem_token
-    from unibus.client.setup.provisioning import ensure_member, ensure_room, ensure_user
+    from unibus.client.setup.provisioning import ensure_member, ensure_retention, ensure_room, ensure_user
     from unibus.client.spool.spool import SpoolTotals, observe_spool_room, pipe_to_spool, spool_totals
     from unibus.crypto.identity import IdentityKeys
     from unibus.crypto.invites import DecodedToken, read_token
@@ -79,7 +79,7 @@ else:
             ),
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",
-            "unibus.client.setup.provisioning": "ensure_member ensure_room ensure_user",
+            "unibus.client.setup.provisioning": "ensure_member ensure_retention ensure_room ensure_user",
             "unibus.client.spool.spool": "SpoolTotals observe_spool_room pipe_to_spool spool_totals",
             "unibus.client._config.identity_file": "load_identity new_identity",
             "unibus.client._config.profiles": (

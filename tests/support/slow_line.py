@@ -2,6 +2,7 @@
 
 import asyncio
 import subprocess
+import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -55,6 +56,11 @@ class SlowLine:
         for side in self._holders:
             self.shell(side, "iptables -w -D INPUT -i eth0 -j DROP")
 
+    def set_rate(self, rate: str) -> None:
+        """Change the line's rate in both directions, for example to "100kbit"."""
+        for side in self._holders:
+            self.shell(side, f"tc qdisc change dev eth0 root {SHAPING.replace('256kbit', rate)}")
+
     def count_sent_bytes(self, side: Side) -> int:
         """Return the bytes that one side has put on the line."""
         return int(self.shell(side, "tc -s qdisc show dev eth0").split("Sent ")[1].split()[0])
@@ -68,6 +74,11 @@ class SlowLine:
         out, err = await process.communicate(stdin)
         assert process.returncode == 0, err
         return CommandResult(0, out.decode(), err.decode())
+
+    async def run_python(self, side: Side, code: str) -> None:
+        process = await self._spawn(*self.enter(side), sys.executable, "-c", code)
+        _, err = await process.communicate()
+        assert process.returncode == 0, err
 
     async def _spawn(self, *command: str) -> asyncio.subprocess.Process:
         process = await asyncio.create_subprocess_exec(

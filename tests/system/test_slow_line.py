@@ -13,6 +13,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
 TIMEOUT = 600.0  # seconds
 LARGEST_MESSAGE = 999_000  # bytes
 MAX_OVERHEAD = 1.25  # for headers, TLS, acknowledgements and lost packets
+ADD_MACHINES = """\
+import pathlib, unibus.profiles, unibus.sync
+with unibus.sync.connect() as client:
+    for number in range(300):
+        key = unibus.profiles.new_identity(pathlib.Path(f"keys/{number}.nk"))
+        client.admin.add_user(f"web-{number}", key.card())
+"""
 
 
 @pytest.mark.parametrize("transport", ["nats", "tls", "ws", "wss"])
@@ -37,6 +44,15 @@ async def test_spool_does_not_give_up_on_the_largest_message(tmp_path: Path) -> 
     async with asyncio.timeout(TIMEOUT), open_slow_line(tmp_path, "tls") as line:
         sent = await line.run_ok("far", "send", "ops", "--spool", "spool", stdin=f"{text}\nnext\n".encode())
         assert sent.out.startswith("sent 2 messages"), sent
+
+
+async def test_machine_without_a_cache_reports_at_100_kbit(tmp_path: Path) -> None:
+    async with asyncio.timeout(TIMEOUT), open_slow_line(tmp_path, "tls") as line:
+        await line.run_python("near", ADD_MACHINES)
+        line.set_rate("100kbit")
+        sent = await line.run_ok("far", "--state", "new.state", "send", "ops", "--spool", "spool", "report")
+        assert sent.out.startswith("sent 1"), sent
+        assert line.count_sent_bytes("near") > 1_200_000
 
 
 @pytest.mark.parametrize("transport", ["nats", "tls"])

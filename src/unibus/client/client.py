@@ -293,7 +293,7 @@ async def connect(
             identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
             this connection, and every connection downloads the whole history of users and members.
         timeout: Seconds per control plane call, including retries, plus a second for each 16 KiB that the call
-            transfers. `history` also waits this long during an outage.
+            transfers, or for each KiB of a log that it downloads. `history` also waits this long during an outage.
         send_timeout: A message fails once the bus has stored nothing for this many seconds.
         on_first_contact: Called with the bus id when it is trusted on first use.
         tls: A custom TLS context. Cannot be combined with `ca` or `client_cert`.

@@ -117,6 +117,24 @@ def test_member_must_be_as_requested(ada: CliUser, room: str, add_user: UserFact
     assert "archived" in ada.run_error(*add, "ada")
 
 
+def test_unchanged_retention_appends_no_record(ada: CliUser, room: str, add_user: UserFactory, name: str) -> None:
+    member = add_user(name)
+    ada.run_ok("room", "add", room, name)
+    retain = ("room", "retention", room, "--age", "12h")
+    (first,) = ada.run_json(*retain)
+    assert first["changed"]
+    before = ada.run_json("room", "show", room)
+    assert ada.run_json(*retain) == [first | {"changed": False}]
+    assert ada.run_json("room", "show", room) == before
+    assert "only an owner" in member.run_error(*retain)
+
+    ada.run_ok("room", "role", room, name, "owner")
+    member.run_ok(*retain, "--size", "1g")  # which ada's cached log does not have yet
+    assert ada.run_json(*retain) == [first]
+    ada.run_ok("room", "archive", room)
+    assert "archived" in ada.run_error(*retain)
+
+
 def test_revoked_member_is_refused(ada: CliUser, room: str, add_user: UserFactory, name: str) -> None:
     add_user(name)
     ada.run_ok("room", "add", room, name)

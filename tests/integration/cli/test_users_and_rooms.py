@@ -210,7 +210,7 @@ def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: st
     changes: dict[tuple[str, ...], dict[str, object]] = {
         ("rotate", room): {},
         ("role", room, "json-fay", "owner"): {"handle": "json-fay", "role": "owner"},
-        ("retention", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
+        ("retention", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}, "changed": True},
     }
     for arguments, fields in changes.items():
         assert ada.run_json("room", *arguments) == [{"room": room, **fields}]

@@ -69,6 +69,7 @@ class WatchedFleet:
     admin: Client
     room: Room
     alerts: Room
+    pings: Room
     phone: Subscriber
     prometheus: aiohttp.ClientSession
 
@@ -158,7 +159,7 @@ class WatchedFleet:
         """Wait for two pings, since the first may be in flight. Each follows a comparison of all machines."""
         pings = 0
         async with asyncio.timeout(TIMEOUT):
-            async for message in self.alerts.messages():
+            async for message in self.pings.messages():
                 pings += bool(message.alert and message.alert.expect)
                 if pings == 2:
                     return
@@ -190,6 +191,7 @@ async def run_fleet(directory: Path, size: int, interval: int) -> AsyncIterator[
         fleet.room = await fleet.admin.create_room("fleet")
         await asyncio.to_thread(enrol_programs, server.shell)
         fleet.alerts = await fleet.admin.room("alerts")
+        fleet.pings = await fleet.admin.room("pings")
         await fleet.start_machines(stack)
         fleet.phone = await pair_with_server(server, push_service)
         fleet.start_program("watch")

@@ -57,9 +57,11 @@ def test_silent_and_hostile_machines(tmp_path: Path) -> None:
             "plug ENERGY.Power": 61,
             "mute time": 0,
         }
-        alert, ping = admin.run_json("tail", "alerts", "--since=start", "--limit=2")
+        (alert,) = admin.run_json("tail", "alerts", "--since=start", "--limit=1")
+        (ping,) = admin.run_json("tail", "pings", "--since=start", "--limit=1")
         assert (alert["text"], alert["headers"]["title"]) == ("mute, plug", "2 of 2 machines silent in fleet")
         assert ping["headers"]["sequence-id"] == "fleet-watcher"
+        assert admin.run_json("room", "show", "pings")[0]["retention"]["seconds"]
 
         with unibus.sync.connect(bus.url, admin.home / ".config/unibus/profiles/plug.nk") as plug:
             for report in HOSTILE_REPORTS:

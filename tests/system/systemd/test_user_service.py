@@ -19,6 +19,7 @@ from tests.support.polling import wait_until
 from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager
 from tests.system.deploy.image import get_wheels
 from tests.system.deploy.runbook import parse_commands
+from unibus.deploy import release
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(900)]  # the first test also builds two environments
 
@@ -378,6 +379,104 @@ def test_stopping_worker_lets_the_node_restart_and_precedes_it_at_shutdown(host:
     host.systemctl("start", "default.target")
     assert "finished shutdown" in host.shell("unibus tail jobs --since start --no-follow")
     assert (manager.home / "runs").read_text().split() == ["crash", "shutdown"]
+
+
+def test_install_reports_whether_it_changed_anything(host: ServiceHost) -> None:
+    def install(arguments: str) -> tuple[bool, str]:
+        service = json.loads(host.shell(f"unibus --json {arguments} 2>~/notes"))
+        return service["changed"], (host.manager.home / "notes").read_text()
+
+    assert [install("service install")[0] for _ in range(2)] == [True, False]
+    host.shell("unibus init ada --token-file ~/.local/share/unibus/local_files/bootstrap-token")
+    bot = "--profile default service install bot idle -- sleep"
+    advice = "systemctl --user restart unibus-idle.service"
+    for seconds, expected in ((600, True), (600, False), (700, True)):
+        changed, notes = install(f"{bot} {seconds}")
+        assert (changed, advice in notes) == (expected, not expected)
+    host.systemctl("stop", "unibus-idle")
+    assert install(f"{bot} 700")[0]
+
+
+def test_job_cannot_stop_its_own_worker(host: ServiceHost) -> None:
+    host.install()
+    host.shell("""
+        unibus init ada && unibus room create jobs
+        unibus --profile default service install bot worker -- unibus work jobs --queue q -- sh -c 'sh 2>&1; true'
+    """)
+    invocation = host.manager.show("unibus-worker", "InvocationID")
+
+    def run_as_job(command: str) -> str:
+        return host.shell(f"timeout 60 unibus queue submit jobs --queue q 'unibus service {command}'")
+
+    for command in ("uninstall worker", "upgrade", "rollback", "install bot worker -- sleep 600"):
+        assert "systemd-run --user, without --wait or --scope" in run_as_job(command)
+    assert "started unibus-other.service" in run_as_job("install --profile default bot other -- sleep 600")
+    assert "removed unibus-other.service" in run_as_job("uninstall other")
+    assert host.manager.show("unibus-worker", "InvocationID") == invocation
+
+
+def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
+    """Follows "Upgrade and move a fleet". The node moves to another port, and alice has a home of her own."""
+    old, new = (f"https://{HOST_ADDRESS}:{port}" for port in (8470, 8471))
+    guide = (ROOT / "docs/how-to/maintain-a-fleet.md").read_text()
+    guide = guide.replace("https://192.168.1.20:8470", old).replace("https://192.168.1.30:8470", new)
+    maintain, upgrade, install, send_wheel, send_both, send_new = re.findall(r"(?ms)^```sh\n(.*?)^```$", guide)
+    assert [maintain, upgrade] == [(ROOT / f"examples/fleet/{name}.sh").read_text() for name in ("maintain", "upgrade")]
+
+    def as_alice(script: str) -> str:
+        return host.shell(f"mkdir -p ~/alice && cd ~/alice && HOME=$PWD\n{script}")
+
+    def start_node(url: str) -> None:
+        options = f"--tls auto --http-bind {url.removeprefix('https://')} --nats-bind {HOST_ADDRESS}:1{url[-4:]}"
+        as_alice(f"""
+            systemd-run --user --same-dir --unit node{url[-4:]} unibus-membershipd {options}
+            until unibus --url {url} --ca local_files/tls/ca.crt health; do sleep 1; done
+        """)
+
+    def wait_for_report(text: str) -> None:
+        wait_until(lambda: text in as_alice("unibus tail fleet --latest --raw"), text, 300)
+
+    def write_wheel(version: str, extra_code: str = "") -> None:
+        with tempfile.TemporaryDirectory() as name:
+            copy_checkout(checkout := Path(name, "checkout"))
+            path = checkout / "src/unibus/_util/version.py"
+            path.write_text(re.sub(r'__version__ = ".*"', f'__version__ = "{version}"', path.read_text()) + extra_code)
+            as_alice("rm -rf dist && mkdir dist")
+            release.write_wheel(host.manager.home / "alice/dist", checkout)
+
+    start_node(old)
+    join = as_alice(f"""
+        unibus --url {old} --ca local_files/tls/ca.crt init alice >&2
+        unibus room create fleet >&2 && unibus room create commands >&2
+        unibus user invite --handle web-1
+    """)
+    host.shell(f"""
+        cp examples/fleet/*.sh ~ && cd && {join}
+        mkdir .config/pip
+        printf '[global]\\nno-index = yes\\nfind-links = %s\\n' $PIP_FIND_LINKS >.config/pip/pip.conf
+    """)
+    as_alice("unibus room add fleet web-1 && unibus room add commands web-1")
+    host.shell(f"cd\n{install}")
+
+    write_wheel("0.98.0", "raise SystemExit('a broken release')")
+    as_alice(send_wheel)
+    wait_for_report("the upgrade failed: unibus: running the new release failed: a broken release")
+    write_wheel("0.99.0")
+    as_alice(send_wheel)
+    wait_for_report("upgraded to unibus, version 0.99.0")
+    worker = json.loads(host.shell("unibus --json service status"))
+    assert (worker["state"], worker["release"][:6]) == ("running", "0.99.0")
+
+    invocation = host.manager.show("unibus-commands", "InvocationID")
+    as_alice(send_both)
+    wait_for_report(f"saved url {old},{new}")
+    wait_until(lambda: host.manager.show("unibus-commands", "InvocationID") != invocation, "the restart", 60)
+    host.systemctl("stop", "node8470")
+    start_node(new)
+    as_alice(f"{send_new}\nunibus send commands kernel")
+    wait_for_report(os.uname().release)
+    assert json.loads(host.shell("unibus --json profile list"))["url"] == new
+    assert len(as_alice("unibus tail fleet --since start --no-follow --raw").splitlines()) == 5  # nothing was repeated
 
 
 def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:

@@ -433,7 +433,8 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None, *, yes
 
     Each call replaces both limits, so a limit that you omit is removed. Without options, everything is retained. Files
     do not count towards --size. In --age, m means minutes. On a terminal, the command asks before it tightens a limit
-    of a room that has messages or files.
+    of a room that has messages or files. If the room already has these limits, nothing is written, and `changed` is
+    false with --json.
 
     With an age limit, an honest node stops serving older messages and files within about a minute (ten minutes on a
     large bus), and leaves them out of later backups. Someone who steals a device later cannot fetch the expired
@@ -444,11 +445,9 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None, *, yes
     max_bytes = None if size is None else parse_size(size)
     if not yes and sys.stdin.isatty() and sys.stderr.isatty():
         _confirm_retention(cli, room, seconds, max_bytes)
-    text = f"{room} retains {describe_retention(seconds, max_bytes)}"
-    retention = {"seconds": seconds, "bytes": max_bytes}
-    _apply_change(
-        cli, room, lambda target: target.set_retention(max_age=seconds, max_bytes=max_bytes), text, retention=retention
-    )
+    changed = cli.run_in_room(room, lambda target: _facade.ensure_retention(target, seconds, max_bytes))
+    value = {"room": room, "retention": {"seconds": seconds, "bytes": max_bytes}, "changed": changed}
+    cli.print_result(value, f"{room} retains {describe_retention(seconds, max_bytes)}")
 
 
 def _confirm_retention(cli: CliContext, room: str, seconds: int | None, size: int | None) -> None:

@@ -161,6 +161,7 @@ def upgrade(cli: CliContext, wheel: Path | None) -> None:
     previous release.
 
     The command also repairs the services after Python was replaced. If the command is interrupted, run it again.
+    Inside one of the services, such as in a worker's job, start the command with `systemd-run --user`.
     """
     with open_manager(cli, installed=True) as manager:
         manager.upgrade(wheel)

@@ -69,6 +69,7 @@ def install(cli: CliContext, domain: str, tls: str | None, *, no_sandbox: bool, 
     """Install and start the node, or another SERVICE.
 
     Run the command again after changing a setting. The node's settings are in ~/.config/unibus/membershipd.env.
+    With --json, `changed` is false if the service was already installed like this and running.
     """
     if click.get_current_context().invoked_subcommand:
         if domain or tls or no_sandbox or checkout:
@@ -219,7 +220,13 @@ def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
         service = _new_service(cli, manager, name, "bot", "", advice)
         service.arguments = (program, *words[1:])
         service.directory = str(units.check_path(Path.cwd()))
+        invocation = host.show(service.unit).invocation
         install_service(cli, manager, service)
+        if host.show(service.unit).invocation == invocation:
+            print_note(
+                f"{name} was not restarted, so if you have changed its program, the old code is still running. "
+                f"to restart it:\n  systemctl --user restart {service.unit}"
+            )
 
 
 @install.command("backup", epilog=examples("unibus service install backup --keep 7"))

@@ -33,8 +33,8 @@ def list_state_directories(manager: "ServiceManager", service: Service) -> list[
     return list(map(str, dict.fromkeys([*outside, manager.config_dir])))
 
 
-def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[Service]) -> bool:
-    """Print a table of `services`, and return whether all of them work."""
+def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[Service], **fields: object) -> bool:
+    """Print a table of `services`, and return whether all of them work. Each service's JSON also gets `fields`."""
     values: list[dict[str, object]] = []
     rows = []
     notes = []
@@ -66,7 +66,7 @@ def print_status(cli: CliContext, manager: "ServiceManager", services: Sequence[
         directories = list_state_directories(manager, service)
         release = manager.find_release(unit)
         value = {"name": service.name, "kind": service.kind, "unit": service.enabled_unit, "state": state}
-        values.append({**value, "release": release, "address": address, "state_directories": directories})
+        values.append({**value, "release": release, "address": address, "state_directories": directories, **fields})
         short = ", ".join(re.sub(f"^{re.escape(str(Path.home()))}/", "~/", path) for path in directories)
         rows.append([service.name, state, release or "-", address or "-", short])
     cli.print_table(values, ("SERVICE", "STATE", "RELEASE", "ADDRESS", "STATE DIRECTORIES"), rows)

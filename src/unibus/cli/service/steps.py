@@ -87,7 +87,7 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
         warn_of_new_backup_contents(manager)
     if service.kind == "backup":
         BackupStatus.delete(manager.root)  # an earlier unibus serve may have left a status file
-        manager.report("taking a backup")
+        (print_note if cli.json else print_line)("taking a backup")  # which changes no service
         if not host.try_systemctl("start", service.unit):
             raise StartupError(f"the timer is installed, but the backup failed: {service.log_hint}")
     root_steps = host.plan_proxy(service, manager.root) if service.sites else []
@@ -102,7 +102,7 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
                 f"the service runs, but https://{service.domain} does not work yet: {problem} (see sudo journalctl -u "
                 "caddy). point the name's DNS records at this host, open TCP ports 80 and 443, and repeat this command"
             )
-    print_status(cli, manager, list(manager.services.values()) if upgrade else [service])
+    print_status(cli, manager, list(manager.services.values()) if upgrade else [service], changed=manager.changed)
     for step in () if expects_linger else host.plan_linger():
         print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")
 

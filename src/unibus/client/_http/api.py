@@ -23,6 +23,7 @@ from unibus._remedies import Advice, Remedy
 from unibus.client._http.bus_id import uninitialized_node_error
 from unibus.client._http.failover import (
     CONNECT_TIMEOUT,
+    MIN_LOG_BYTES_PER_SECOND,
     READ_TIMEOUT,
     FailureKind,
     RequestDeadline,
@@ -191,9 +192,8 @@ class ControlApi:
                     f"the node's {log_name} log ends at {page.head.sequence}, but {min_sequence} records were verified"
                 )
 
-        return await self.call(
-            RecordsPage, "GET", URL(_log_path(log_name, "records")) % {"after": str(after)}, check=check
-        )
+        path = URL(_log_path(log_name, "records")) % {"after": str(after)}
+        return await self.call(RecordsPage, "GET", path, check=check, min_response_rate=MIN_LOG_BYTES_PER_SECOND)
 
     async def append(self, log_name: str, record: bytes, sealed: Mapping[str, bytes]) -> HeadView:
         """Append a record with the sealed keys that it commits to, and warn if a node may not enforce it yet."""
@@ -286,17 +286,23 @@ class ControlApi:
         *,
         check: Callable[[Model], None] = lambda _: None,
         pinned_node: URL | None = None,
+        min_response_rate: int | None = None,
     ) -> Model:
         """Send a request with retries and failover, and parse the response as `model`.
 
         An error raised by `check` counts as a failure of the responding node. `pinned_node` disables failover.
+        `min_response_rate` admits a slower response than usual, in bytes per second.
         """
-        deadline = RequestDeadline(self.timeout, len(body))
+        deadline = RequestDeadline(self.timeout, len(body), min_response_rate)
 
         async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> Model:
-            response = await self._call_node(
-                node, model, method, path, body, headers or {}, timeout=timeout, on_received=deadline.extend
-            )
+            try:
+                response = await self._call_node(
+                    node, model, method, path, body, headers or {}, timeout=timeout, on_received=deadline.extend
+                )
+            finally:
+                if min_response_rate and deadline.is_slow:
+                    self.nodes.demote(node)  # the node may be trickling, and would then delay every later call too
             check(response)
             return response
 

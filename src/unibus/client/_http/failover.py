@@ -33,6 +33,8 @@ LOST_RESPONSE_TIMEOUT = 75.0
 """Seconds to wait for data from the only node after a request without a body. A node responds within 60 s."""
 MAX_ROUND_DELAY = 0.5
 """Maximum seconds between rounds. It is short so that clients notice the end of a leader election quickly."""
+MIN_LOG_BYTES_PER_SECOND = 1024
+"""The slowest download of a log's page. A client can do nothing before it has the logs, and cannot resume a page."""
 
 
 class FailureKind(Enum):
@@ -68,13 +70,16 @@ def classify_failure(error: UnibusError) -> FailureKind:
 class RequestDeadline:
     """Limits one request and its retries to `seconds`, plus the time for the current attempt's bodies on a slow link.
 
+    A response may arrive as slowly as `min_response_rate`, in bytes per second, if that is given.
+
     Attributes:
         timeout: Enforces the deadline in an `async with` block.
     """
 
-    def __init__(self, seconds: float, body_size: int = 0) -> None:
+    def __init__(self, seconds: float, body_size: int = 0, min_response_rate: int | None = None) -> None:
         self._expires_at = asyncio.get_running_loop().time() + seconds
         self._body_size = body_size
+        self._min_response_rate = min_response_rate
         self._transferred_bytes = 0
         self.timeout = asyncio.timeout_at(self._expires_at)
 
@@ -82,6 +87,11 @@ class RequestDeadline:
     def remaining(self) -> float:
         """The seconds that are left for further attempts."""
         return self._expires_at - asyncio.get_running_loop().time()
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the current attempt has transferred data, and has outlasted the usual allowance for that data."""
+        return self._transferred_bytes > 0 and self.remaining + max_transfer_seconds(self._transferred_bytes) < 0
 
     def start_attempt(self) -> None:
         """Allow time for the request's body, and take back the time that an earlier attempt has gained."""
@@ -91,8 +101,12 @@ class RequestDeadline:
     def extend(self, size: int) -> None:
         """Allow time for `size` more bytes."""
         self._transferred_bytes += size
+        if self._min_response_rate is None:
+            allowance = max_transfer_seconds(self._transferred_bytes)
+        else:
+            allowance = self._transferred_bytes / self._min_response_rate
         if not self.timeout.expired():
-            self.timeout.reschedule(self._expires_at + max_transfer_seconds(self._transferred_bytes))
+            self.timeout.reschedule(self._expires_at + allowance)
 
     def socket_timeouts(self, nodes: NodePool, factor: float) -> aiohttp.ClientTimeout:
         """Return the timeouts of one attempt. `factor` lengthens those that lead to a failover."""

@@ -1,4 +1,4 @@
-"""Changes that a script can repeat. An existing room, user or member counts only if it is exactly as requested.
+"""Changes that a script can repeat. What already exists counts only if it is exactly as requested.
 
 Each function checks the verified logs first, so a repeat leaves no refused request in the node's audit log.
 """
@@ -82,6 +82,18 @@ def _compare_user(user: UserEntry, directory: DirectoryState, keys: PublicKeyBun
     if user.role != role:
         return f"has the role {user.role}, not {role}: see unibus user role"
     return None
+
+
+async def ensure_retention(room: Room, max_age: int | None, max_bytes: int | None) -> bool:
+    """Set a room's limits unless it has them, and return whether this call did. Errors are as for `set_retention`."""
+    context = room._context  # noqa: SLF001 - same package
+    await context.replica.catch_up(room.id)
+    state = context.replica.rooms[room.id]
+    may_change = state.roles.get(context.user) == "owner" and not state.archived
+    if may_change and (state.retention.seconds, state.retention.bytes) == (max_age, max_bytes):
+        return False
+    await room.set_retention(max_age=max_age, max_bytes=max_bytes)
+    return True
 
 
 async def ensure_member(client: Client, room: Room, handle: str, role: RoomRole) -> bool:

@@ -124,6 +124,11 @@ def show(unit: str) -> UnitState:
     return UnitState(*(values.get(name, "") for name in names))
 
 
+def is_inside(unit: str) -> bool:
+    """Return whether this process belongs to `unit`, so that systemd ends it when the unit stops."""
+    return unit in re.split(r"[/\n]", read_text(Path("/proc/self/cgroup")))
+
+
 def read_log(invocation: str) -> list[str]:
     """Return the last lines that one run of a unit has logged, if this user may read them."""
     return run("journalctl", "--user", "-qn15", "-ocat", f"_SYSTEMD_INVOCATION_ID={invocation}").stdout.splitlines()

@@ -34,11 +34,15 @@ class ServiceManager(Installation):
     """Runs the services under systemd. To change services, create the manager while holding `release.lock(root)`.
 
     `report` is called with a description of each change.
+
+    Attributes:
+        changed: Whether a change has been reported.
     """
 
     def __init__(self, root: Path, report: Callable[[str], None]) -> None:
         super().__init__(root)
-        self.report = report
+        self.changed = False
+        self._report = report
         self._unit_dir = self.config_dir.parent / "systemd/user"
         if "node" not in self.services and (current := release.find(root)) and host.show(NODE_UNIT).file_state:
             # The node was installed by hand. Manage it too, or it would keep running a release that an upgrade removes.
@@ -52,6 +56,11 @@ class ServiceManager(Installation):
     @property
     def _server(self) -> Service | None:
         return next((service for service in self.services.values() if service.kind == "server"), None)
+
+    def report(self, change: str) -> None:
+        """Tell the user about a change."""
+        self.changed = True
+        self._report(change)
 
     def find_problems(self, service: Service) -> list[str]:
         """Return why a running node or server is unhealthy."""
@@ -117,6 +126,7 @@ class ServiceManager(Installation):
         all services move to a release of the running version.
         """
         is_shared = self.services and not upgrade and release.runs(self.root / release.CURRENT)
+        _check_outside([service] if is_shared else self.services.values())
         new = None if is_shared else self._build(None)
         if old := self.services.get(service.name):
             service.release = old.release
@@ -162,6 +172,7 @@ class ServiceManager(Installation):
 
     def upgrade(self, wheel: Path | None) -> None:
         """Move all services to `wheel`, or to the running version. Go back if a service that worked now fails."""
+        _check_outside(self.services.values())
         if node := self.services.get("node"):
             self._check_settings(node)
         new = self._build(wheel)
@@ -170,6 +181,7 @@ class ServiceManager(Installation):
 
     def rollback(self) -> None:
         """Move all services to the previous release. Undo the rollback if the node does not become ready there."""
+        _check_outside(self.services.values())
         newer = release.find(self.root)
         older = release.find_previous(self.root)
         node = self._central
@@ -197,8 +209,10 @@ class ServiceManager(Installation):
 
         Removing the last service also deletes all releases.
         """
+        services = [self.services[name] for name in names]
+        _check_outside(services)
         # Stop the node last, because a worker needs the node to finish its jobs.
-        for service in sorted((self.services[name] for name in names), key=lambda service: service.is_central):
+        for service in sorted(services, key=lambda service: service.is_central):
             for unit in dict.fromkeys([service.enabled_unit, service.unit]):
                 if host.show(unit).state != "inactive":
                     host.systemctl("stop", unit)
@@ -404,6 +418,16 @@ class ServiceManager(Installation):
         elif service.kind != "backup":
             host.wait(has_exited, _SETTLE_SECONDS)
         return self._report_failure(service, invocation, "has exited") if has_exited() else ""
+
+
+def _check_outside(services: Iterable[Service]) -> None:
+    """Refuse to stop the service that runs this command. A worker would wait for the command, and then repeat it."""
+    for service in services:
+        if host.is_inside(service.enabled_unit):
+            raise ConstraintError(
+                f"this command runs inside {service.unit}, which it would stop: "
+                "start the command with systemd-run --user, without --wait or --scope (docs/how-to/maintain-a-fleet.md)"
+            )
 
 
 def _check_supported(target: Path) -> None:

@@ -175,6 +175,31 @@ async def test_large_response_outlasts_the_request_timeout(endpoint: RunningBus)
         assert (await (await ada.room("ops")).latest())["ada"].data == LARGE
 
 
+async def test_slow_page_of_a_log_arrives_and_another_node_is_preferred(endpoint: RunningBus) -> None:
+    await endpoint.bootstrap(*(f"web-{number}" for number in range(10)))  # a directory of 45 kB
+    async with (
+        asyncio.timeout(TIMEOUT),
+        Proxy(endpoint.ports[0], down=7000) as slow,
+        Proxy(endpoint.ports[0]) as fast,
+        connect(f"{slow.url},{fast.url}", identity("ada"), timeout=2) as ada,
+    ):
+        assert len(await ada.users()) == 11
+        assert slow.bytes_to_client > 40_000
+        assert context_of(ada).api.url.port == fast.port
+
+
+async def test_page_of_a_log_that_never_starts_gets_no_more_time(endpoint: RunningBus) -> None:
+    await endpoint.bootstrap()
+    async with (
+        asyncio.timeout(TIMEOUT),
+        Proxy(endpoint.ports[0]) as proxy,
+        connect(proxy.url, identity("ada"), timeout=2) as ada,
+    ):
+        await proxy.set_state(ProxyState.STALLED)
+        with pytest.raises(UnavailableError, match="timed out after 2 s"):
+            await context_of(ada).api.get_records("directory", 0)
+
+
 async def test_lost_response_is_requested_again(endpoint: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
     """With `--retry 1h`, a connection that died silently must not use up the hour."""
     monkeypatch.setattr("unibus.client._http.failover.LOST_RESPONSE_TIMEOUT", 1.0)

@@ -34,6 +34,7 @@ remove-broken-venv:
 # An existing environment keeps its Python. Creating it again with another Python would mix the two.
 $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.platform != "win32" and sys.maxsize > 2**32 else "this needs 64-bit Linux or macOS: for a client, see docs/install.md")'
 	[ -e $@ ] || $(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
 	$(PIP) --require-hashes -r $(VENV)/runtime.txt

@@ -1,6 +1,6 @@
 """Answer alice's commands to this machine."""
 
-import os
+import shutil
 
 import unibus
 
@@ -9,8 +9,8 @@ bot = unibus.Bot("control", rooms=["fleet"], allow=["alice"])
 
 @bot.on_request
 async def run_command(request: unibus.Request) -> str | None:
-    if request.text == "load":
-        return f"load average: {os.getloadavg()[0]:.2f}"
+    if request.text == "disk":
+        return f"{shutil.disk_usage('/').free // 10**9} GB free"
     await request.decline("unknown command")
     return None
 

@@ -1,6 +1,7 @@
 """A pytest plugin with a real, temporary bus. Enable it with `pytest_plugins = ["unibus.testing"]`.
 
-It works in both plain and async tests, and never uses the developer's profiles. Like the daemon, it needs Linux.
+It works in both plain and async tests, and never uses the developer's profiles. It needs 64-bit Linux, or macOS,
+which we have only simulated.
 
 PYTEST_DONT_REWRITE: this marker lets a test import the module before enabling the plugin.
 """
@@ -16,7 +17,7 @@ import pytest
 
 import unibus
 from unibus import _facade, sync
-from unibus._util.platforms import require_server_support
+from unibus._util.platforms import require_node_support
 from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
@@ -45,7 +46,7 @@ class TemporaryBus:
         self.url = f"http://{self._http}"
 
     def __enter__(self) -> Self:
-        require_server_support()
+        require_node_support()
         admin, *others = self._users
         with ExitStack() as stack:
             stack.callback(self.stop)

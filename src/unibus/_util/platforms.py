@@ -1,4 +1,4 @@
-"""Which parts of unibus run on this system. Clients run everywhere; the server needs Linux."""
+"""Which parts of unibus run on this system. Clients run everywhere, a node for trials also on macOS, the rest on Linux."""
 
 import os
 import sys
@@ -7,7 +7,9 @@ from unibus._errors import StartupError
 
 WINDOWS = sys.platform == "win32"
 LINUX = sys.platform == "linux"
+MACOS = sys.platform == "darwin"
 SERVER_SUPPORTED = LINUX and sys.maxsize > 2**32
+NODE_SUPPORTED = SERVER_SUPPORTED or MACOS
 
 # Windows has neither flag.
 O_NONBLOCK: int = getattr(os, "O_NONBLOCK", 0)
@@ -15,10 +17,12 @@ O_NOFOLLOW: int = getattr(os, "O_NOFOLLOW", 0)
 
 
 def require_server_support() -> None:
-    """Check that this system can run a node.
-
-    Raises:
-        StartupError: It can run only clients.
-    """
+    """Raise `StartupError` unless this system can run everything that a server needs."""
     if not SERVER_SUPPORTED:
         raise StartupError("this needs 64-bit Linux: run it there, or in a container")
+
+
+def require_node_support() -> None:
+    """Raise `StartupError` unless this system can run at least a node for trials."""
+    if not NODE_SUPPORTED:
+        raise StartupError("this needs 64-bit Linux or macOS: run it there, or in a container")

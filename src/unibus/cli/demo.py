@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus._util.platforms import require_server_support
+from unibus._util.platforms import require_node_support
 from unibus._util.tasks import cancel_tasks
 from unibus.cli.context import CliContext, pass_cli, run_with_cleanup
 from unibus.cli.output import print_json, print_line
@@ -68,7 +68,7 @@ def command(cli: CliContext) -> None:
 
     Three users share an encrypted room, then one is removed. Takes a few seconds and cleans up after itself.
     """
-    require_server_support()
+    require_node_support()
     run_with_cleanup(_run_demo(StepReporter(as_json=cli.json)))
 
 

@@ -19,10 +19,10 @@ def command() -> None:
 
 def daemon() -> None:
     """Run `unibus-membershipd`."""
-    from unibus._util.platforms import SERVER_SUPPORTED
+    from unibus._util.platforms import NODE_SUPPORTED
 
-    if not SERVER_SUPPORTED:
-        sys.exit("unibus-membershipd: the daemon needs 64-bit Linux: run it there, or in a container")
+    if not NODE_SUPPORTED:
+        sys.exit("unibus-membershipd: this needs 64-bit Linux or macOS: run it there, or in a container")
     _run("unibus.server.daemon.main")
 
 

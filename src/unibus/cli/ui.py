@@ -17,6 +17,7 @@ from unibus import _facade
 from unibus._errors import StartupError
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import MAX_HOSTED_USERS, ServerPorts
+from unibus._util.platforms import require_node_support
 from unibus.cli.context import CliContext, in_server_option, pass_cli, run, run_with_cleanup
 from unibus.cli.hosted import command as hosted_command
 from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
@@ -142,6 +143,7 @@ def command(
     if stop:
         run(_stop(cli))
     elif demo:
+        require_node_support()
         run_with_cleanup(_serve_demo(cli, port, browser=not no_browser))
     else:
         run(_open(cli, port, public, ping_url, browser=not no_browser, background=background))

@@ -159,7 +159,8 @@ def test_only_selected_nodes() -> None:
 @pytest.mark.parametrize(
     ("facts", "reason"),
     [
-        (HostFacts("aarch64", "3.11", True), "magnus has architecture aarch64: the bundle is for x86_64"),
+        (HostFacts("riscv64", "3.11", True), "magnus has architecture riscv64: it needs a 64-bit system"),
+        (HostFacts("32-bit-aarch64", "3.11", True), "it needs a 64-bit system on x86_64 or aarch64"),
         (HostFacts("x86_64", "3.9", True), "magnus has python 3.9"),
         (HostFacts("x86_64", "", True), "magnus has python none"),
         (HostFacts("x86_64", "3.11", False), "install python3-venv there"),
@@ -211,6 +212,19 @@ def base(tmp_path: Path) -> Path:
     (base / BUNDLE / "wheels/unibus-0.1.0-py3-none-any.whl").touch()
     (base / BUNDLE / "SHA256SUMS").write_text("")
     return base
+
+
+@pytest.mark.parametrize(("elf_machine", "refused"), [(62, ["homer"]), (183, ["magnus", "datardos"])])
+def test_own_binary_must_suit_each_node_that_gets_it(base: Path, elf_machine: int, refused: list[str]) -> None:
+    mixed = {**everywhere(EMPTY), "homer": replace(EMPTY, machine="aarch64")}
+    assert len(plan(CLUSTER, desired_state(base, CLUSTER), mixed, {})) == 9
+
+    (base / BUNDLE / "nats-server").write_bytes(b"\x7fELF".ljust(18, b"\0") + elf_machine.to_bytes(2, "little"))
+    desired = desired_state(base, CLUSTER)
+    with pytest.raises(ForbiddenError, match="but cluster/nats-server is for") as error:
+        plan(CLUSTER, desired, mixed, {})
+    assert [name for name in NAMES if name in error.value.message] == refused
+    assert plan(CLUSTER, desired, mixed, {}, only=set(NAMES) - set(refused))
 
 
 def test_commands_match_golden_file(base: Path) -> None:

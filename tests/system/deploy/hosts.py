@@ -70,10 +70,16 @@ class HostAddresses(NamedTuple):
 
 
 class Hosts:
-    """A context manager that boots one host per entry of `addresses`, with ssh access for root."""
+    """A context manager that boots one host per entry of `addresses`, with ssh access for root.
 
-    def __init__(self, home: Path, addresses: Mapping[str, HostAddresses]) -> None:
+    `emulated` gives a host another of Debian's architectures, by the host's name.
+    """
+
+    def __init__(
+        self, home: Path, addresses: Mapping[str, HostAddresses], emulated: Mapping[str, str] | None = None
+    ) -> None:
         self.home, self.addresses = home, addresses
+        self._emulated = emulated or {}
         self.ssh_config = home / "ssh_config"
         self._cgroup = cgroup_root() / f"unibus-hosts-{os.getpid()}-{time.monotonic_ns()}"
         self._network: subprocess.Popen[bytes]
@@ -110,7 +116,7 @@ class Hosts:
     def mount_image(self, name: str) -> Path:
         """Mount a private copy of the image, and return its path, which only commands given to `run` can see."""
         root = self.home / "scratch" / name
-        result = self.run("sh", "-e", "-c", mount_script(str(root)))
+        result = self.run("sh", "-e", "-c", mount_script(str(root), self._emulated.get(name, "amd64")))
         assert result.returncode == 0, result.stderr
         return root
 

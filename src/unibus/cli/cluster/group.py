@@ -7,7 +7,7 @@ import click
 
 from unibus import _facade
 from unibus._errors import describe_os_error
-from unibus._util.platforms import WINDOWS, require_server_support
+from unibus._util.platforms import LINUX, require_server_support
 from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll, up
@@ -44,7 +44,7 @@ def command(context: click.Context, deploy_dir: Path | None) -> None:
     If cluster/nodes.local.env exists, it is used instead of nodes.env. Git ignores nodes.local.env.
     """
     name = context.invoked_subcommand
-    if name == "demo" or (WINDOWS and name not in {"posture", "scale", "remove"}):
+    if name == "demo" or (not LINUX and name not in {"posture", "scale", "remove"}):
         require_server_support()
     if deploy_dir is None and Path("nodes.env").exists():
         # In a checkout's deploy/cluster, the deploy directory is the parent.

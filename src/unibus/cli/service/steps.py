@@ -12,7 +12,7 @@ from unibus._errors import StartupError
 from unibus._machine.backup_status import BackupStatus
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.files import read_text
-from unibus._util.platforms import LINUX
+from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_line, print_note
 from unibus.cli.service.status import print_status
@@ -32,8 +32,10 @@ def open_manager(
     cli: CliContext, *, lock: bool = True, installed: bool = False, needs_systemd: bool = True
 ) -> "Iterator[ServiceManager]":
     """Yield the manager of this user's services. With `installed`, raise NotFoundError if no service is installed."""
-    if not LINUX:
-        raise StartupError("services need Linux with systemd")
+    if not SERVER_SUPPORTED:  # a service's release includes the node's packages
+        raise StartupError(
+            "services need 64-bit Linux with systemd: to run a program here, see docs/how-to/start-at-boot.md"
+        )
     from unibus.deploy import release
     from unibus.ops.systemd.manager import ServiceManager
 

@@ -13,7 +13,10 @@ FACTS_SCRIPT = f"""\
 set -eu
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 cd / && path=$1 && shift
-echo "machine $(uname -m)"
+machine=$(uname -m)
+# A 32-bit system can have a 64-bit kernel.
+python3 -c 'import sys; sys.exit(sys.maxsize > 2**32)' 2>/dev/null && machine=32-bit-$machine
+echo "machine $machine"
 python=$(command -v python3) &&
 	python3 -c 'import sys; print("python", ".".join(map(str, sys.version_info[:2])))'
 python3 -c 'import ensurepip, venv' 2>/dev/null && echo "venv yes"
@@ -56,7 +59,7 @@ class HostFacts:
     """The state of a host.
 
     Attributes:
-        machine: The CPU architecture.
+        machine: The CPU architecture, with the prefix "32-bit-" if python3 is a 32-bit program.
         python: The version of python3, as "major.minor".
         venv: Whether Python can create virtual environments.
         release: The id of the last deployed bundle, or "" if there is none for this Python.

@@ -8,9 +8,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from unibus.deploy.cluster.bundle import PYTHON_VERSIONS
+from unibus.deploy.cluster.bundle import ARCHITECTURES, PYTHON_VERSIONS
 from unibus.deploy.cluster.host_facts import HostFacts
-from unibus.deploy.cluster.layout import RELOADABLE
+from unibus.deploy.cluster.layout import NATS_SERVER, RELOADABLE
 from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.deploy.hosts.health import HealthCheckResult, can_lose, describe_damage
 from unibus.errors import ForbiddenError
@@ -42,6 +42,7 @@ class DesiredState:
 
     bundle: str
     digests: Mapping[str, Mapping[str, str]]
+    binary_architecture: str | None = None  # of the operator's own nats-server, if the bundle has one
 
 
 def plan(
@@ -77,7 +78,7 @@ def plan(
         if not (node_steps := _plan_node(node, desired, facts)):
             continue
         steps += node_steps
-        problems = _check_requirements(node, facts) + _check_settings(cluster, node, facts)
+        problems = _check_requirements(node, desired, facts) + _check_settings(cluster, node, facts)
         reasons += problems
         idle = (will_start or facts.python_replaced) and facts.installed_at and not facts.started_at
         if problems or idle or (only_reloads(node_steps) and not stopped):
@@ -107,10 +108,13 @@ def _plan_node(node: NodeSpec, desired: DesiredState, facts: HostFacts) -> list[
     return [*steps, DeployStep(node, StepKind.SEND_FILES, changed), DeployStep(node, StepKind.INSTALL)]
 
 
-def _check_requirements(node: NodeSpec, facts: HostFacts) -> list[str]:
+def _check_requirements(node: NodeSpec, desired: DesiredState, facts: HostFacts) -> list[str]:
     problems = []
-    if facts.machine != "x86_64":
-        problems.append(f"{node.name} has architecture {facts.machine or 'unknown'}: the bundle is for x86_64")
+    architecture = f"{node.name} has architecture {facts.machine or 'unknown'}"
+    if facts.machine not in ARCHITECTURES:
+        problems.append(f"{architecture}: it needs a 64-bit system on {' or '.join(ARCHITECTURES)}")
+    elif desired.binary_architecture not in {None, facts.machine}:
+        problems.append(f"{architecture}, but {NATS_SERVER} is for {desired.binary_architecture}: replace or remove it")
     if facts.python not in PYTHON_VERSIONS:
         problems.append(
             f"{node.name} has python {facts.python or 'none'}: it needs one of {', '.join(PYTHON_VERSIONS)}"

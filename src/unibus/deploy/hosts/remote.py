@@ -20,7 +20,7 @@ from unibus._util.addresses import format_host
 from unibus._util.files import write_new
 from unibus.deploy import release
 from unibus.deploy.cluster import layout
-from unibus.deploy.cluster.bundle import WHEELS, current_bundle_id
+from unibus.deploy.cluster.bundle import WHEELS, current_bundle_id, find_binary_architecture
 from unibus.deploy.cluster.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
 from unibus.deploy.cluster.nodes import ClusterSpec, NodeSpec
 from unibus.deploy.cluster.settings import render_unit
@@ -122,7 +122,8 @@ def desired_state(base: Path, cluster: ClusterSpec) -> DesiredState:
     bundle = current_bundle_id(base / layout.BUNDLE)
     if bundle is None:
         raise InvalidInputError("the bundle is missing: repeat this command, which builds it")
-    return DesiredState(bundle, {node.name: _digests(read_upload_files(base, node)) for node in cluster.nodes})
+    digests = {node.name: _digests(read_upload_files(base, node)) for node in cluster.nodes}
+    return DesiredState(bundle, digests, find_binary_architecture(base / layout.BUNDLE))
 
 
 def read_upload_files(base: Path, node: NodeSpec) -> dict[str, bytes]:

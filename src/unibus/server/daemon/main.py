@@ -17,6 +17,7 @@ import uvloop
 from unibus._errors import NO_DATA_ADVICE, NO_TLS_WARNING, ConfigurationError, StartupError
 from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import shell_quote
+from unibus._util.platforms import MACOS
 from unibus._util.tasks import cancel_tasks
 from unibus._util.usage import format_usage_error, refuse_secrets, version_option
 from unibus._util.version import full_version
@@ -39,7 +40,7 @@ from unibus.server.data_dir import TOKEN_FILE
 log = structlog.stdlib.get_logger("unibus.node")
 
 PROGRAM = "unibus-membershipd"
-MAX_OPEN_FILES = 65_536
+MAX_OPEN_FILES = 10_240 if MACOS else 65_536  # macOS may refuse more than its OPEN_MAX
 """Matches the systemd units. With a shell's default of 1024, a connection flood could exhaust file descriptors."""
 _HEALTHY_INTERVAL = 15.0  # seconds between updates of a healthy node's status line
 _DEGRADED_INTERVAL = 1.0  # seconds between updates of a degraded node's status line
@@ -229,12 +230,15 @@ def banner(options: Options, http_port: int, nats_port: int, *, initialized: boo
         f"  nats  {host_port(options.nats_host, nats_port)}  bus-auth {options.bus_auth}",
         f"  data  {shell_quote(options.data_dir.absolute())}",
     ]
-    if listeners := options.cleartext_listeners:
+    if MACOS:
         lines += [
             "",
-            f"{NO_TLS_WARNING}.",
-            f"add --tls auto, or set {' and '.join(listeners)} to 127.0.0.1 behind an HTTPS proxy",
+            "on macOS, this node is only for trials, and was tested only in a simulation. use Linux for real data.",
         ]
+    if listeners := options.cleartext_listeners:
+        loopback = f"set {' and '.join(listeners)} to 127.0.0.1"
+        advice = loopback if MACOS else f"add --tls auto, or {loopback} behind an HTTPS proxy"
+        lines += ["", f"{NO_TLS_WARNING}.", advice]
     if not initialized:
         scheme = "http" if options.tls is None else "https"
         url = options.public_url or f"{scheme}://{host_port(connect_host(options.http_host), http_port)}"

@@ -128,7 +128,7 @@ async def _run(binary: Path, *arguments: str, descriptors: Collection[int] = ())
         output = b""
     finally:
         # `binary` could be any program. Kill its whole process group, or the pipe may never close.
-        with contextlib.suppress(ProcessLookupError):
+        with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a zombie
             os.killpg(process.pid, signal.SIGKILL)
         while await process.stdout.read(65_536):
             pass

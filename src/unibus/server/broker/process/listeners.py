@@ -2,7 +2,7 @@
 
 On Linux, sockets with SO_REUSEADDR can share an address until one of them listens. So the daemon can hold a port while
 nats-server binds it too. This needs neither nats-server's log, which can be forged, nor its ports file, which cannot be
-written on a full disk.
+written on a full disk. On macOS, sockets cannot share an address, so the daemon only checks that the port is free.
 """
 
 import errno
@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from unibus._errors import BrokerUnavailableError, describe_os_error
-from unibus._util.addresses import host_port
+from unibus._util.addresses import connect_host, host_port
+from unibus._util.platforms import MACOS
 
 
 @contextmanager
@@ -38,12 +39,17 @@ def reserve_port(host: str, port: int = 0, option: str = "address") -> Iterator[
                 f"cannot listen on {option} {host_port(host, port)}: {describe_os_error(error)}; "
                 f"{hint}choose another address"
             ) from error
+        if MACOS:
+            stack.close()
         yield reserved_port
 
 
 def is_listening(host: str, port: int) -> bool:
     """Check for a listener without connecting, which nats-server would log as a failed handshake."""
     try:
+        if MACOS:  # binding could take the port from nats-server, which has no TLS there
+            socket.create_connection((connect_host(host), port), timeout=1).close()
+            return True
         with _bind(host, port):
             return False
     except OSError as error:

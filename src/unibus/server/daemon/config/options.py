@@ -13,6 +13,7 @@ from yarl import URL
 
 from unibus._errors import StartupError
 from unibus._util.addresses import is_loopback, split_host_port
+from unibus._util.platforms import MACOS
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
@@ -140,6 +141,8 @@ def resolve(flags: Flags) -> Options:
     external = broker.resolve_external_nats(flags)
     nats_host, nats_port = (external.host, external.port) if external else parse_bind(flags.nats_bind, "--nats-bind")
     store = flags.store or ("kv" if has_kv_store(flags.data_dir) else "sqlite")
+    if MACOS and (flags.tls or flags.tls_cert or flags.cluster_name or store == "kv"):
+        raise StartupError("on macOS, a node is only for trials: TLS, clusters and --store kv need 64-bit Linux")
     cluster_options = cluster.resolve_cluster(
         flags, node=flags.node_name, bus_auth=flags.bus_auth, store=store, external=external is not None
     )

@@ -84,7 +84,8 @@ class BlobLayout:
             with closing_fd(os.open(self._upload_path(key) / name, os.O_WRONLY | _OPEN_FLAGS)) as descriptor:
                 if name == "progress":
                     os.pwrite(descriptor, _PROGRESS.pack(size, received), 0)
-                os.fdatasync(descriptor)
+                sync_data = getattr(os, "fdatasync", os.fsync)  # macOS has no fdatasync
+                sync_data(descriptor)
 
     def publish(self, key: BlobKey, info: BlobInfo) -> None:
         """Turn an upload into a blob, syncing its data and metadata before the rename."""

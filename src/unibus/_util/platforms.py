@@ -1,4 +1,4 @@
-"""Which parts of unibus run on this system. Clients run everywhere, a node for trials also on macOS, the rest on Linux."""
+"""Which parts of unibus run here. Clients run everywhere, a node for trials also on macOS, and the rest on Linux."""
 
 import os
 import sys

@@ -10,13 +10,14 @@ import tomllib
 from collections.abc import Callable
 from functools import cache
 from hashlib import sha256
+from itertools import product
 from pathlib import Path
 
 from filelock import FileLock
 from platformdirs import user_cache_path
 
 from tests.support.paths import ROOT
-from unibus.deploy.cluster.bundle import PLATFORMS, PYTHON_VERSIONS
+from unibus.deploy.cluster.bundle import ARCHITECTURES, PLATFORMS, PYTHON_VERSIONS
 from unibus.deploy.pins import runtime_pins
 
 CACHE = user_cache_path("unibus-tests")
@@ -26,23 +27,39 @@ PACKAGES = (
     "age,ca-certificates,caddy,curl,dbus,dbus-user-session,git,iproute2,libpam-systemd,make,openssh-client,"
     "openssh-server,openssl,pebble,pipx,procps,python3-venv,restic,rsync,sudo,systemd,systemd-sysv"
 )
+_NODE_PACKAGES = "dbus,openssh-server,python3-venv,rsync,systemd,systemd-sysv"
+_PACKAGES_BY_ARCHITECTURE = {  # emulation is slow, so its images have only what their tests need
+    "amd64": PACKAGES,
+    "arm64": _NODE_PACKAGES,
+    "armhf": f"{_NODE_PACKAGES},gcc,libc6-dev,libffi-dev,python3-cffi-backend,python3-dev,python3-nacl",
+}
+EMULATE_SCRIPT = """\
+mountpoint -q /proc/sys/fs/binfmt_misc || mount -t binfmt_misc binfmt_misc /proc/sys/fs/binfmt_misc
+for name in qemu-aarch64 qemu-arm; do
+	[ -e /proc/sys/fs/binfmt_misc/$name ] || cat /usr/lib/binfmt.d/$name.conf >/proc/sys/fs/binfmt_misc/register
+done
+"""
+"""Lets ARM programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
 
 
 @cache
-def get_root() -> Path:
-    """Return the root file system, which must not be modified."""
+def get_root(architecture: str = "amd64") -> Path:
+    """Return the root file system for one of Debian's architectures. It must not be modified."""
+    packages = _PACKAGES_BY_ARCHITECTURE[architecture]
 
     def create(root: Path) -> None:
-        command = ["/usr/sbin/debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", str(root)]
-        subprocess.run(command, check=True)
+        command = ["/usr/sbin/debootstrap", f"--arch={architecture}", "--variant=minbase", f"--include={packages}"]
+        if architecture != "amd64":
+            command = ["unshare", "--mount", "sh", "-e", "-c", f'{EMULATE_SCRIPT}"$@"', "emulate", *command]
+        subprocess.run([*command, "bookworm", str(root)], check=True)
         shutil.rmtree(root / "var/cache/apt/archives")
 
-    return _get_cached("root", PACKAGES, create)
+    return _get_cached("root" if architecture == "amd64" else architecture, packages, create)
 
 
 @cache
 def get_wheels() -> Path:
-    """Return a directory with the runtime dependencies for every supported Python, and the build backend."""
+    """Return a directory with the runtime dependencies for every supported Python and CPU, and the build backend."""
     return _download_wheels((ROOT / "pyproject.toml").read_text(), (ROOT / "requirements.lock").read_text())
 
 
@@ -63,8 +80,9 @@ def _download_wheels(pyproject: str, lock: str) -> Path:
 
     def create(wheels: Path) -> None:
         download = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", str(wheels)]
-        for python in PYTHON_VERSIONS:
-            target = ["--only-binary=:all:", f"--python-version={python}", *(f"--platform={p}" for p in PLATFORMS)]
+        for architecture, python in product(ARCHITECTURES, PYTHON_VERSIONS):
+            platforms = [f"--platform={name}_{architecture}" for name in PLATFORMS]
+            target = ["--only-binary=:all:", f"--python-version={python}", *platforms]
             subprocess.run(
                 [*download, *target, "--no-deps", "-r", "/dev/stdin"], input=requirements.encode(), check=True
             )
@@ -72,7 +90,7 @@ def _download_wheels(pyproject: str, lock: str) -> Path:
             [*download, *settings["build-system"]["requires"], "editables", "setuptools", "wheel"], check=True
         )
 
-    return _get_cached("wheels", requirements, create)
+    return _get_cached("wheels", f"{ARCHITECTURES} {requirements}", create)
 
 
 def replace_python_script() -> str:
@@ -92,11 +110,12 @@ def replace_python_script() -> str:
     return f"rm /usr/bin/python3.11 && ln -s -f {python} /usr/bin/python3"
 
 
-def mount_script(root: str) -> str:
+def mount_script(root: str, architecture: str = "amd64") -> str:
     """Return a script that mounts a copy-on-write copy of the image at `root`, with its changes in `root`.upper."""
     return f"""\
+{"" if architecture == "amd64" else EMULATE_SCRIPT}
 mkdir -p "{root}" "{root}.upper" "{root}.work"
-mount -t overlay overlay -o "lowerdir={get_root()},upperdir={root}.upper,workdir={root}.work" "{root}"
+mount -t overlay overlay -o "lowerdir={get_root(architecture)},upperdir={root}.upper,workdir={root}.work" "{root}"
 mount --mkdir --bind -o ro "{CACHE}" "{root}{MOUNT}"
 printf '[global]\\nno-index = yes\\nfind-links = {MOUNT}/{get_wheels().name}\\n' >"{root}/etc/pip.conf"
 """

@@ -90,7 +90,8 @@ test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root
 	@tests/install-clients
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m deploy
 
-test-desktop: $(STAMP) ## the client under Wine, and its dependencies on other platforms; needs micromamba
+test-desktop: $(STAMP) ## the client under Wine, a node on a simulated macOS, and arm64 under qemu; needs root and micromamba
+	@tests/install-packages $(HOST_PACKAGES)
 	@tests/install-packages tests/system/platforms/debian-packages-desktop.txt
 	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/python -m pytest -m desktop tests/system/platforms

@@ -512,6 +512,8 @@ def describe_os_error(error: OSError) -> str:
 
 def describe_errno(error: OSError) -> str:
     """Return the standard text for the errno, which asyncio replaces with its own in socket errors."""
+    if os.name == "nt":  # Windows's own text is kept, and most of its errors have the errno for "invalid argument"
+        return describe_os_error(error).rstrip(".")
     return os.strerror(error.errno).lower() if error.errno and error.errno > 0 else describe_os_error(error)
 
 

@@ -18,6 +18,7 @@ from contextvars import copy_context
 from functools import cache
 from typing import Any, NoReturn, ParamSpec, TypeVar
 
+from unibus._util.platforms import WINDOWS
 from unibus._util.tasks import cancel_tasks, running_loop
 from unibus.errors import InvalidInputError
 
@@ -25,6 +26,7 @@ CLOSE_TIMEOUT = 5.0  # seconds
 _CANCEL_TIMEOUT = 2.0  # seconds for a cancelled call to clean up, before its caller may close the client
 _LOG_TIMEOUT = 0.25  # seconds; waiting this long keeps the records in order unless a handler is blocked
 _PAUSE_TIMEOUT = 5.0  # seconds; the loop may need a lock that the forking thread holds
+_INTERRUPT_INTERVAL = 0.2  # seconds between checks for Ctrl-C, on Windows
 _MAX_PENDING_RECORDS = 1000
 _CLOSED = "this client is closed: connect again"
 P = ParamSpec("P")
@@ -102,7 +104,7 @@ class LoopThread:
                 raise InvalidInputError(reason)
             self.call_soon(start)
             try:
-                get_result = outcome.get()
+                get_result = _get_interruptibly(outcome)
             except BaseException:
                 self.call_soon(lambda: [task.cancel() for task in tasks])
                 with suppress(queue.Empty):
@@ -225,6 +227,13 @@ class Executor(ThreadPoolExecutor):
         except RuntimeError:  # Python 3.12 starts no thread at exit
             call()
         return future
+
+
+def _get_interruptibly(items: "queue.SimpleQueue[T]") -> T:
+    """Wait for an item. On Windows, Ctrl-C does not interrupt a wait, so Python notices it only between two waits."""
+    while True:
+        with suppress(queue.Empty):
+            return items.get(timeout=_INTERRUPT_INTERVAL if WINDOWS else None)
 
 
 def _is_uwsgi_master() -> bool:

@@ -10,6 +10,7 @@ from functools import cache
 
 import click
 
+from unibus._util.platforms import WINDOWS
 from unibus.cli.output import print_note
 
 _OPTION = re.compile(r"--?|-[A-Za-z]|--[A-Za-z][A-Za-z-]*(=.*)?", re.DOTALL)
@@ -51,7 +52,8 @@ def to_utf8(data: bytes) -> bytes:
 
 @cache
 def _note_binary() -> None:
-    print_note("this is not UTF-8, so readers will get bytes: if it is text, set LANG to a locale with its encoding")
+    advice = "convert it to UTF-8, or run chcp 65001 first" if WINDOWS else "set LANG to a locale with its encoding"
+    print_note(f"this is not UTF-8, so readers will get bytes: if it is text, {advice}")
 
 
 def _escape(argument: str) -> str:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+from unibus._util.platforms import WINDOWS
 from unibus._util.sd_notify import extend_stop_timeout
 from unibus.client.client import Client
 from unibus.client.messages import Message, Payload, StartPosition
@@ -68,7 +69,10 @@ async def work_until_signal(
         note(f"stopping: running jobs get {shutdown_timeout:g} s to finish, or until a second signal")
         loop.call_later(shutdown_timeout, interrupt)
 
-    with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
+    if WINDOWS:  # its event loop has no signal handlers
+        previous = signal.signal(signal.SIGINT, lambda *_: loop.call_soon_threadsafe(shut_down))
+        task.add_done_callback(lambda _: signal.signal(signal.SIGINT, previous))
+    else:
         for signum in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(signum, shut_down)
     with suppress(asyncio.CancelledError):

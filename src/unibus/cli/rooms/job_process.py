@@ -1,13 +1,15 @@
 """Runs the command of one job, for `unibus work`."""
 
 import asyncio
+import ctypes
 import os
+import shutil
 import signal
 import sys
 import time
 from asyncio.subprocess import DEVNULL, PIPE
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, cast
@@ -29,6 +31,9 @@ _MAX_LINE_BYTES = 64 * 1024
 # Kills the job's command if this worker dies, because another worker will run the job.
 _KILL_SCRIPT = 'read -r _ || kill -s KILL -- "-$1"'
 _REMOVE_SCRIPT = 'read -r _; rm -rf -- "$1"'
+_CREATE_SUSPENDED = 0x4  # these three constants are Windows's
+_CREATE_NEW_PROCESS_GROUP = 0x200
+_PROCESS_ALL_ACCESS = 0x1F_FFFF
 
 
 def is_inside_job(message_id: str) -> bool:
@@ -95,10 +100,15 @@ class _Command(asyncio.SubprocessProtocol):
         print_note(f"job {self._message.position}: {text}")
 
     async def run(self, arguments: tuple[str, ...], environment: dict[str, str]) -> bytes | None:
+        program = arguments[0]
+        flags = 0
+        if WINDOWS:
+            program = shutil.which(program) or program  # Windows itself would add only .exe to the name
+            flags = _CREATE_SUSPENDED | _CREATE_NEW_PROCESS_GROUP
         try:
-            # In its own session, the command does not get the terminal's Ctrl-C, and can be killed with its children.
+            # In its own group, the command does not get the terminal's Ctrl-C, and can be killed with its children.
             process, _ = await asyncio.get_running_loop().subprocess_exec(
-                lambda: self, *arguments, env=environment, start_new_session=True
+                lambda: self, program, *arguments[1:], env=environment, start_new_session=True, creationflags=flags
             )
         except OSError as error:
             raise JobError(f"cannot run {arguments[0]}: {describe_os_error(error)}") from error
@@ -108,6 +118,7 @@ class _Command(asyncio.SubprocessProtocol):
         stdin.close()
         async with AsyncExitStack() as stack:
             try:
+                stack.enter_context(_windows_job_object(process.get_pid()))
                 await stack.enter_async_context(_watchdog(_KILL_SCRIPT, str(process.get_pid())))
                 output = await self._wait_for_output()
             except BaseException:
@@ -116,8 +127,9 @@ class _Command(asyncio.SubprocessProtocol):
         if status := process.get_returncode():
             cause = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
             raise JobError(f"{cause}: {self._last_error}" if self._last_error else cause)
+        newline = "\r\n" if WINDOWS and output.endswith(b"\r\n") else "\n"
         with suppress(UnicodeDecodeError):  # binary output stays as it is
-            output = output.decode().removesuffix("\n").encode()
+            output = output.decode().removesuffix(newline).encode()
         return output or None
 
     async def _keep_reading(self, process: asyncio.SubprocessTransport) -> None:
@@ -155,6 +167,31 @@ class _Command(asyncio.SubprocessProtocol):
             os.killpg(process.get_pid(), signal.SIGKILL)
             self._note(f"still running after {KILL_DELAY:g} s: sent SIGKILL")
             await self._ended.wait()
+
+
+@contextmanager
+def _windows_job_object(pid: int) -> Iterator[None]:
+    """On Windows, resume a new process, and kill it with all its descendants if the block raises an exception.
+
+    The process must have been created suspended, so that it starts no child before it belongs to the job object.
+    """
+    if sys.platform != "win32":
+        yield
+        return
+    kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+    job = kernel.CreateJobObjectW(None, None)
+    process = kernel.OpenProcess(_PROCESS_ALL_ACCESS, 0, pid)
+    try:
+        if not kernel.AssignProcessToJobObject(job, process):
+            raise JobError(f"cannot put the command into a job object: {ctypes.FormatError(ctypes.get_last_error())}")
+        ctypes.WinDLL("ntdll").NtResumeProcess(process)
+        yield
+    except BaseException:
+        kernel.TerminateJobObject(job, 1)
+        raise
+    finally:
+        kernel.CloseHandle(process)
+        kernel.CloseHandle(job)
 
 
 @asynccontextmanager

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from unibus._errors import BrokerUnavailableError, describe_os_error
 from unibus._util.addresses import is_loopback, try_parse_ip
+from unibus._util.platforms import MACOS
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.context import SessionContext
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
@@ -81,6 +82,8 @@ class LeftoverCloser:
 
     async def run(self) -> None:
         """Search after each disconnect, and at intervals, until cancelled. Return at once if the host forbids it."""
+        if MACOS:  # it can neither list nor close another process's sockets
+            return
         try:
             await asyncio.to_thread(check_access, self._pid, self._port)
         except OSError as error:

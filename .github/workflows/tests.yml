@@ -50,3 +50,37 @@ jobs:
       - run: .ci/run
       - run: scripts/check-workflows
       - run: make test-compat
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: make .venv/.test-tools
+      - run: .venv/bin/unibus demo
+      - run: .venv/bin/python -m pytest examples/test_echo.py
+
+  windows:
+    # No node runs on Windows, so this job checks only what needs none.
+    runs-on: windows-2025
+    timeout-minutes: 15
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: pip install .
+      - run: python -c "from unibus import *; import unibus.sync"
+      - run: unibus identity new
+      - run: (unibus --url http://127.0.0.1:1 health 2>&1 || true) | grep refused
+      - run: (unibus demo 2>&1 || true) | grep "needs 64-bit Linux"

@@ -72,7 +72,7 @@ class HostAddresses(NamedTuple):
 class Hosts:
     """A context manager that boots one host per entry of `addresses`, with ssh access for root.
 
-    `emulated` gives a host another of Debian's architectures, by the host's name.
+    `emulated` maps the names of hosts that run under qemu to their architecture, "arm64".
     """
 
     def __init__(

@@ -27,25 +27,19 @@ PACKAGES = (
     "age,ca-certificates,caddy,curl,dbus,dbus-user-session,git,iproute2,libpam-systemd,make,openssh-client,"
     "openssh-server,openssl,pebble,pipx,procps,python3-venv,restic,rsync,sudo,systemd,systemd-sysv"
 )
-_NODE_PACKAGES = "dbus,openssh-server,python3-venv,rsync,systemd,systemd-sysv"
-_PACKAGES_BY_ARCHITECTURE = {  # emulation is slow, so its images have only what their tests need
-    "amd64": PACKAGES,
-    "arm64": _NODE_PACKAGES,
-    "armhf": f"{_NODE_PACKAGES},gcc,libc6-dev,libffi-dev,python3-cffi-backend,python3-dev,python3-nacl",
-}
+_EMULATED_PACKAGES = "dbus,openssh-server,python3-venv,rsync,systemd,systemd-sysv"  # few, because emulation is slow
 EMULATE_SCRIPT = """\
-mountpoint -q /proc/sys/fs/binfmt_misc || mount -t binfmt_misc binfmt_misc /proc/sys/fs/binfmt_misc
-for name in qemu-aarch64 qemu-arm; do
-	[ -e /proc/sys/fs/binfmt_misc/$name ] || cat /usr/lib/binfmt.d/$name.conf >/proc/sys/fs/binfmt_misc/register
-done
+formats=/proc/sys/fs/binfmt_misc
+mountpoint -q $formats || mount -t binfmt_misc binfmt_misc $formats
+[ -e $formats/qemu-aarch64 ] || cat /usr/lib/binfmt.d/qemu-aarch64.conf >$formats/register
 """
-"""Lets ARM programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
+"""Lets arm64 programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
 
 
 @cache
 def get_root(architecture: str = "amd64") -> Path:
-    """Return the root file system for one of Debian's architectures. It must not be modified."""
-    packages = _PACKAGES_BY_ARCHITECTURE[architecture]
+    """Return the root file system for amd64 or arm64. It must not be modified."""
+    packages = PACKAGES if architecture == "amd64" else _EMULATED_PACKAGES
 
     def create(root: Path) -> None:
         command = ["/usr/sbin/debootstrap", f"--arch={architecture}", "--variant=minbase", f"--include={packages}"]

@@ -78,7 +78,8 @@ class WindowsUser:
         """Run Python in a console of its own. Its output goes to the file `output`, where Wine does not reformat it."""
         command = shlex.join(["wine", str(PYTHON / "python.exe"), "-u", *map(str, arguments)])
         (self.home / "output").write_text("")
-        with closing(Terminal(f"exec {command} >>output 2>&1", self.home, WINE_ENVIRONMENT)) as terminal:
+        script = f"exec {command} &> >(trap '' INT; exec cat >>output)"  # Wine 8 cannot use a file as an output
+        with closing(Terminal(script, self.home, WINE_ENVIRONMENT)) as terminal:
             yield terminal
         assert "Traceback" not in self.read("output")
 

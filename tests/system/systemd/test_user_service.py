@@ -479,6 +479,24 @@ def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
     assert len(as_alice("unibus tail fleet --since start --no-follow --raw").splitlines()) == 5  # nothing was repeated
 
 
+def test_plain_unit_runs_a_program(host: ServiceHost) -> None:
+    """Follows "Start a program at boot"."""
+    guide = (ROOT / "docs/how-to/start-at-boot.md").read_text()
+    unit, start, _ = re.findall(r"(?ms)^```(?:ini|sh)\n(.*?)^```$", guide)
+    host.install()
+    host.shell(f"""
+        unibus init alice && unibus room create fleet && sh examples/fleet/enrol.sh web-1
+        systemctl --user set-environment UNIBUS_PROFILE=web-1
+        mkdir ~/.venvs && ln -s "$PWD/.venv" ~/.venvs/unibus && cp examples/fleet/control.py ~
+        printf %s {shlex.quote(unit)} >~/.config/systemd/user/control.service
+        {start}
+    """)
+    assert "control.service" in host.systemctl("show", "--property=Wants", "default.target")
+    for _ in range(2):
+        wait_until(lambda: "GB free" in host.shell("unibus request fleet web-1 disk || true"), "the reply", 120)
+        host.systemctl("kill", "--signal=KILL", "control")
+
+
 def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:
     port_hog = "import socket, time; s = socket.create_server(('0.0.0.0', 8470)); time.sleep(600)"
     host.manager.run("systemd-run", "--user", "--unit=taker", PYTHON, "-c", port_hog)

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
-
 from scripts.tutorial import Terminal
+
 from tests.support.bus import run_bus_sync
 from tests.support.cli import CliUser
 from tests.support.paths import ROOT

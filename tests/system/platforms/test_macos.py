@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.desktop, pytest.mark.timeout(600)]
 
 PYTHON_SCRIPT = f"""\
 #!/bin/sh
-export PRETENDED_PYTHON=$0 PYTHONPATH={Path(__file__).with_name("pretended_mac")}:{os.environ.get("PYTHONPATH", "/none")}
+export PRETENDED_PYTHON=$0 PYTHONPATH={Path(__file__).with_name("pretended_mac")}:${{PYTHONPATH:-/none}}
 [ "$1 $2" = "-I -S" ] && shift 2 && set -- -P "$@"  # these options would skip sitecustomize
 exec {sys.executable} "$@"
 """

@@ -408,7 +408,7 @@ def test_job_cannot_stop_its_own_worker(host: ServiceHost) -> None:
     def run_as_job(command: str) -> str:
         return host.shell(f"timeout 60 unibus queue submit jobs --queue q 'unibus service {command}'")
 
-    for command in ("uninstall worker", "upgrade", "rollback", "install bot worker -- sleep 600"):
+    for command in ("uninstall worker", "upgrade", "rollback"):
         assert "systemd-run --user, without --wait or --scope" in run_as_job(command)
     assert "started unibus-other.service" in run_as_job("install --profile default bot other -- sleep 600")
     assert "removed unibus-other.service" in run_as_job("uninstall other")

@@ -9,7 +9,7 @@ import sys
 import time
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, cast
@@ -179,19 +179,19 @@ def _windows_job_object(pid: int) -> Iterator[None]:
         yield
         return
     kernel = ctypes.WinDLL("kernel32", use_last_error=True)
-    job = kernel.CreateJobObjectW(None, None)
-    process = kernel.OpenProcess(_PROCESS_ALL_ACCESS, 0, pid)
-    try:
+    with ExitStack() as stack:
+        job = kernel.CreateJobObjectW(None, None)
+        stack.callback(kernel.CloseHandle, job)
+        process = kernel.OpenProcess(_PROCESS_ALL_ACCESS, 0, pid)
+        stack.callback(kernel.CloseHandle, process)
         if not kernel.AssignProcessToJobObject(job, process):
             raise JobError(f"cannot put the command into a job object: {ctypes.FormatError(ctypes.get_last_error())}")
         ctypes.WinDLL("ntdll").NtResumeProcess(process)
-        yield
-    except BaseException:
-        kernel.TerminateJobObject(job, 1)
-        raise
-    finally:
-        kernel.CloseHandle(process)
-        kernel.CloseHandle(job)
+        try:
+            yield
+        except BaseException:
+            kernel.TerminateJobObject(job, 1)
+            raise
 
 
 @asynccontextmanager

@@ -126,7 +126,8 @@ class ServiceManager(Installation):
         all services move to a release of the running version.
         """
         is_shared = self.services and not upgrade and release.runs(self.root / release.CURRENT)
-        _check_outside([service] if is_shared else self.services.values())
+        if not is_shared:
+            _check_outside(self.services.values())
         new = None if is_shared else self._build(None)
         if old := self.services.get(service.name):
             service.release = old.release

@@ -112,6 +112,8 @@ def win(ada: CliUser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wind
     (CACHE / "prefix").mkdir(exist_ok=True)
     for directory in list(CACHE.glob("prefix/drive_c/users/*/AppData/*/unibus")):
         shutil.rmtree(directory)
+    for spool in list(CACHE.glob("prefix/drive_c/users/*/*.spool*")):
+        spool.unlink()
     try:
         # Keep Wine's services running. Otherwise each command would start them, and they would hold its pipes open.
         for command in (["wineserver", "--persistent"], ["wine", "winecfg", "-v", "win10"]):

@@ -34,6 +34,11 @@ mountpoint -q $formats || mount -t binfmt_misc binfmt_misc $formats
 [ -e $formats/qemu-aarch64 ] || cat /usr/lib/binfmt.d/qemu-aarch64.conf >$formats/register
 """
 """Lets arm64 programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
+_ADAPT_UNITS_SCRIPT = """\
+mkdir "{root}/etc/systemd/system/service.d"
+printf '[Service]\\nLoadCredential=\\nPrivateUsers=no\\n' >"{root}/etc/systemd/system/service.d/qemu.conf"
+"""
+"""Turns off the settings whose namespaces qemu cannot create."""
 
 
 @cache
@@ -106,13 +111,15 @@ def replace_python_script() -> str:
 
 def mount_script(root: str, architecture: str = "amd64") -> str:
     """Return a script that mounts a copy-on-write copy of the image at `root`, with its changes in `root`.upper."""
-    return f"""\
-{"" if architecture == "amd64" else EMULATE_SCRIPT}
+    script = f"""\
 mkdir -p "{root}" "{root}.upper" "{root}.work"
 mount -t overlay overlay -o "lowerdir={get_root(architecture)},upperdir={root}.upper,workdir={root}.work" "{root}"
 mount --mkdir --bind -o ro "{CACHE}" "{root}{MOUNT}"
 printf '[global]\\nno-index = yes\\nfind-links = {MOUNT}/{get_wheels().name}\\n' >"{root}/etc/pip.conf"
 """
+    if architecture != "amd64":
+        script += EMULATE_SCRIPT + _ADAPT_UNITS_SCRIPT.format(root=root)
+    return script
 
 
 def _get_cached(kind: str, key: str, create: Callable[[Path], None]) -> Path:

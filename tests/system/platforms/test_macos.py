@@ -40,7 +40,7 @@ def test_restart(unibus_bus, tmp_path):
     with unibus_bus.run_bot(bot):
         assert unibus_bus.room.request("bob", b"ping") == b"ping"
     (tmp_path / "large").write_bytes(bytes(9_000_000))  # two parts, so that the node saves the upload's progress
-    unibus_bus.room.put_blob(tmp_path / "large")
+    unibus_bus.room.put_blob(tmp_path / "large", "large")
     unibus_bus.stop()
     unibus_bus.start()
     unibus_bus.room.send("after the restart")

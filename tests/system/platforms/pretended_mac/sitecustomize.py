@@ -9,6 +9,7 @@ import sys
 import sysconfig
 import time
 import urllib.request  # noqa: F401 - on macOS, it would import an extension that Linux lacks
+from contextlib import suppress
 from typing import Any
 
 OPEN_MAX = 10_240
@@ -18,6 +19,7 @@ MISSING = {
     socket: "TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
     time: "CLOCK_BOOTTIME",
 }
+_detach = socket.socket.detach
 _killpg = os.killpg
 _setrlimit = resource.setrlimit
 
@@ -39,6 +41,13 @@ def listen(self: socket.socket, *backlog: int) -> None:
     """Undo the change that `bind` made, so that closed connections do not block the port."""
     self.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     super(socket.socket, self).listen(*backlog)
+
+
+def detach(self: socket.socket) -> int:
+    """Undo the change that `bind` made for uvloop too, which takes the descriptor before it listens."""
+    with suppress(OSError):  # the socket is closed
+        self.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return _detach(self)
 
 
 def killpg(group: int, signum: int) -> None:
@@ -66,6 +75,7 @@ def pretend() -> None:
     vars(resource).update(setrlimit=setrlimit)
     socket.socket.bind = bind  # type: ignore[method-assign, assignment]
     socket.socket.listen = listen  # type: ignore[method-assign, assignment]
+    socket.socket.detach = detach  # type: ignore[method-assign]
 
 
 if __name__ == "sitecustomize":

@@ -4,10 +4,12 @@ qemu cannot apply the units' system call filters or `PrivateUsers`, so those sta
 """
 
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.cli import CliUser
 from tests.support.paths import ROOT
 from tests.system.deploy.checkout import CLUSTER, POSTURE, PROGRAMS, Operator, prepare_home
 from tests.system.deploy.hosts import HostAddresses, Hosts
@@ -61,3 +63,10 @@ def test_arm64_node_joins_two_x86_nodes(tmp_path: Path) -> None:
         operator.run_ok(".venv/bin/unibus --url https://10.88.0.3:8470 send ops --retry 5m again")
         history = operator.run_ok(".venv/bin/unibus --url https://10.88.0.3:8470 tail ops --raw --no-follow").stdout
         assert history.split() == ["hello", "again"]
+
+
+def test_32_bit_system_refuses_a_service_at_once(tmp_path: Path) -> None:
+    code = "import sys; sys.maxsize = 2**31 - 1; from unibus.cli.start import command; command()"
+    user = CliUser(tmp_path, program=Path(sys.executable))
+    error = user.finish(user.start("-c", code, "service", "install", "bot", "idle", "--", "sleep", "1")).err
+    assert "services need 64-bit Linux with systemd: to run a program here, see docs/how-to/start-at-boot.md" in error

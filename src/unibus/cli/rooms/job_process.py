@@ -1,7 +1,6 @@
 """Runs the command of one job, for `unibus work`."""
 
 import asyncio
-import ctypes
 import os
 import shutil
 import signal
@@ -118,7 +117,8 @@ class _Command(asyncio.SubprocessProtocol):
         stdin.close()
         async with AsyncExitStack() as stack:
             try:
-                stack.enter_context(_windows_job_object(process.get_pid()))
+                if sys.platform == "win32":
+                    stack.enter_context(_windows_job_object(process.get_pid()))
                 await stack.enter_async_context(_watchdog(_KILL_SCRIPT, str(process.get_pid())))
                 output = await self._wait_for_output()
             except BaseException:
@@ -169,29 +169,30 @@ class _Command(asyncio.SubprocessProtocol):
             await self._ended.wait()
 
 
-@contextmanager
-def _windows_job_object(pid: int) -> Iterator[None]:
-    """On Windows, resume a new process, and kill it with all its descendants if the block raises an exception.
+if sys.platform == "win32":
+    import ctypes
 
-    The process must have been created suspended, so that it starts no child before it belongs to the job object.
-    """
-    if sys.platform != "win32":
-        yield
-        return
-    kernel = ctypes.WinDLL("kernel32", use_last_error=True)
-    with ExitStack() as stack:
-        job = kernel.CreateJobObjectW(None, None)
-        stack.callback(kernel.CloseHandle, job)
-        process = kernel.OpenProcess(_PROCESS_ALL_ACCESS, 0, pid)
-        stack.callback(kernel.CloseHandle, process)
-        if not kernel.AssignProcessToJobObject(job, process):
-            raise JobError(f"cannot put the command into a job object: {ctypes.FormatError(ctypes.get_last_error())}")
-        ctypes.WinDLL("ntdll").NtResumeProcess(process)
-        try:
-            yield
-        except BaseException:
-            kernel.TerminateJobObject(job, 1)
-            raise
+    @contextmanager
+    def _windows_job_object(pid: int) -> Iterator[None]:
+        """Resume a new process, and kill it with all its descendants if the block raises an exception.
+
+        The process must have been created suspended, so that it starts no child before it belongs to the job object.
+        """
+        kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+        with ExitStack() as stack:
+            job = kernel.CreateJobObjectW(None, None)
+            stack.callback(kernel.CloseHandle, job)
+            process = kernel.OpenProcess(_PROCESS_ALL_ACCESS, 0, pid)
+            stack.callback(kernel.CloseHandle, process)
+            if not kernel.AssignProcessToJobObject(job, process):
+                reason = ctypes.FormatError(ctypes.get_last_error())
+                raise JobError(f"cannot put the command into a job object: {reason}")
+            ctypes.WinDLL("ntdll").NtResumeProcess(process)
+            try:
+                yield
+            except BaseException:
+                kernel.TerminateJobObject(job, 1)
+                raise
 
 
 @asynccontextmanager

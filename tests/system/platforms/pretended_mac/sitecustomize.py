@@ -75,7 +75,7 @@ def pretend() -> None:
     vars(resource).update(setrlimit=setrlimit)
     socket.socket.bind = bind  # type: ignore[method-assign, assignment]
     socket.socket.listen = listen  # type: ignore[method-assign, assignment]
-    socket.socket.detach = detach  # type: ignore[method-assign]
+    socket.socket.detach = detach  # type: ignore[method-assign, assignment]
 
 
 if __name__ == "sitecustomize":

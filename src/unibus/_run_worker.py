@@ -7,11 +7,11 @@ import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any, Unpack
 
+from unibus._loop_thread import Executor
 from unibus._util.tasks import running_loop
 from unibus.client._bots.handlers import call_in_thread
 from unibus.client._config.profiles import Profile
@@ -20,6 +20,7 @@ from unibus.client.messages import Message, Payload
 from unibus.client.room import Room
 from unibus.client.worker_process import work_until_signal
 from unibus.errors import InvalidInputError, UnibusError
+from unibus.logging import RoomHandler
 from unibus.sync import Message as BlockingMessage
 from unibus.sync import WorkOptions, to_blocking_message
 
@@ -45,8 +46,8 @@ def run_worker(
         unibus.run_worker("shop", "orders", pack, concurrency=4)
 
     Like `unibus work`, the worker waits out any outage, and marks its messages as a bot's. It logs to standard error
-    unless logging is already configured. If a handler's thread still runs two seconds after the worker has stopped,
-    the process ends at once, without calling `atexit` functions.
+    unless the root logger has a handler other than `RoomHandler`. If a handler's thread still runs two seconds after
+    the worker has stopped, the process ends at once, without calling `atexit` functions.
 
     Args:
         room: The room's name or id.
@@ -61,16 +62,19 @@ def run_worker(
         **options: See `unibus.queues.Queue.work`.
 
     Raises:
-        InvalidInputError: `shutdown_timeout` is out of range, or the caller is a coroutine or not the main thread.
+        InvalidInputError: `handler` or `shutdown_timeout` is invalid, or the caller is a coroutine or not the main
+            thread.
         SystemExit: With a one-line message, if the worker cannot continue.
     """
     if running_loop() is not None or threading.current_thread() is not threading.main_thread():
         raise InvalidInputError("run_worker needs the main thread, without a running event loop: use Queue.work here")
+    if not callable(handler):  # every job would fail
+        raise InvalidInputError(f"handler must be a function, got {handler!r:.80}")
     if not 0 <= shutdown_timeout <= MAX_SHUTDOWN_TIMEOUT:
         raise InvalidInputError(f"shutdown_timeout must be between 0 and 604,800, got {shutdown_timeout}")
     _enable_logging()
-    earlier_threads = set(threading.enumerate())
-    threads = ThreadPoolExecutor(max(1, concurrency), "unibus job")
+    threads = Executor(max(1, concurrency), "unibus job")
+    loop_threads = Executor(None, "asyncio")
     work = work_until_signal(
         partial(connect, profile=profile, bot=True),
         room,
@@ -83,20 +87,24 @@ def run_worker(
         **options,
     )
     with suppress(KeyboardInterrupt), asyncio.Runner() as runner:  # closing the runner waits for `asyncio.to_thread`
+        runner.get_loop().set_default_executor(loop_threads)
         try:
             runner.run(work)
         except UnibusError as error:
             sys.exit(f"{queue}: {error.message}")
         finally:
             threads.shutdown(wait=False)
-            new_threads = set(threading.enumerate()) - earlier_threads
-            timer = threading.Timer(EXIT_TIMEOUT, _exit_if_running, (new_threads, sys.exception()))
+            timer = threading.Timer(EXIT_TIMEOUT, _exit_if_running, ([threads, loop_threads], sys.exception()))
             timer.daemon = True
             timer.start()
 
 
 def _enable_logging() -> None:
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    if all(isinstance(handler, RoomHandler) for handler in logging.root.handlers):  # a room cannot show an outage
+        stderr = logging.StreamHandler()
+        stderr.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+        logging.root.addHandler(stderr)
+        logging.root.setLevel(logging.INFO)
     for name in list(logging.root.manager.loggerDict):
         if name.partition(".")[0] == "unibus":
             logging.getLogger(name).disabled = False  # by default, Django's LOGGING disables all existing loggers
@@ -117,9 +125,9 @@ def _run_in_loop(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any,
     return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
 
 
-def _exit_if_running(threads: set[threading.Thread], error: BaseException | None) -> None:
+def _exit_if_running(executors: list[Executor], error: BaseException | None) -> None:
     """End the process, because Python would wait for handlers whose jobs are already back in the queue."""
-    if any(thread.is_alive() and not thread.daemon for thread in threads):
+    if any(executor.unfinished for executor in executors):
         has_failed = error is not None and not isinstance(error, KeyboardInterrupt)
         if has_failed:
             log.error("%s", error)

@@ -1,4 +1,4 @@
-"""A pytest plugin with a real, temporary bus. Enable it with `pytest_plugins = ["unibus.testing"]`.
+"""A pytest plugin with a real, temporary bus. Enable it with `pytest -p unibus.testing`, or in `pytest_plugins`.
 
 It works in both plain and async tests, and never uses the developer's profiles. Like the daemon, it needs Linux.
 
@@ -9,9 +9,11 @@ PYTEST_DONT_REWRITE: this marker lets a test import the module before enabling t
 """
 
 import asyncio
+import atexit
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Self
@@ -143,11 +145,23 @@ def _isolate_profiles() -> Iterator[None]:
             disconnect_lazy_clients()
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    """Hide the developer's bus from the whole session, including the tests that do not use `unibus_bus`."""
+@cache
+def _isolate_process() -> None:
+    """Hide the developer's bus from tests without `unibus_bus` too, and from the application's `atexit` functions."""
     stack = ExitStack()
     stack.enter_context(_isolate_profiles())
-    config.add_cleanup(stack.close)
+    atexit.register(stack.close)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests() -> None:
+    """With `-p`, isolate the process before a `conftest.py` imports the application."""
+    _isolate_process()
+
+
+def pytest_configure() -> None:
+    """With `pytest_plugins`, isolate the process before the first test."""
+    _isolate_process()
 
 
 @pytest.fixture

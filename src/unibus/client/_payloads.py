@@ -1,6 +1,6 @@
 """Parses a JSON payload, and validates it against the reader's model."""
 
-import re
+from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
@@ -12,9 +12,8 @@ from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError
 
 _MAX_DEPTH = 256  # generous, but well within Python's recursion limit
-_MAX_LISTED_ERRORS = 3  # one payload can have hundreds of thousands
-_MAX_PATH_CHARS = 80
-_FIELD_NAME = re.compile(r"[\w-]{1,40}", re.ASCII)
+_MAX_LISTED_ERRORS = 3
+_MAX_INSPECTED_ERRORS = 100  # one payload can have hundreds of thousands, and listing them takes a gigabyte
 
 _adapter_for = lru_cache(TypeAdapter[Any])
 
@@ -30,22 +29,37 @@ def parse_payload(data: bytes, label: str, model: type | None = None) -> Any:
         raise InvalidPayloadError(message, retry=False) from None
     if model is None:
         return value
+    adapter = _adapter_for(model)
     try:
-        return _adapter_for(model).validate_json(data)  # from the bytes, so that a strict model accepts times and ids
+        return adapter.validate_json(data)  # from the bytes, so that a strict model accepts times and ids
     except ValidationError as error:  # its own text quotes the payload, so the error is not chained
-        raise InvalidPayloadError(f"{label} is not a valid {error.title}: {_summarize(error)}", retry=False) from None
+        summary = _summarize(error, adapter)
+        raise InvalidPayloadError(f"{label} is not a valid {error.title}: {summary}", retry=False) from None
 
 
-def _summarize(error: ValidationError) -> str:
-    details = error.errors(include_url=False, include_context=False, include_input=False)
-    parts = [_describe(item) for item in details[:_MAX_LISTED_ERRORS]]
-    if len(details) > _MAX_LISTED_ERRORS:
-        parts.append(f"and {len(details) - _MAX_LISTED_ERRORS} more")
+def _summarize(error: ValidationError, adapter: TypeAdapter[Any]) -> str:
+    count = error.error_count()
+    if count > _MAX_INSPECTED_ERRORS:
+        return f"{count} errors"
+    declared = set(_list_strings(adapter.core_schema))
+    parts = [_describe(details, declared) for details in error.errors()[:_MAX_LISTED_ERRORS]]
+    if count > _MAX_LISTED_ERRORS:
+        parts.append(f"and {count - _MAX_LISTED_ERRORS} more")
     return ", ".join(parts)
 
 
-def _describe(details: ErrorDetails) -> str:
-    """Name the field and pydantic's error type. The error's message can quote a value, and a key can be any text."""
-    names = [name if _FIELD_NAME.fullmatch(name) else "?" for name in map(str, details["loc"])]
-    path = ".".join(names)[:_MAX_PATH_CHARS]
+def _describe(details: ErrorDetails, declared: set[str]) -> str:
+    """Name the field and pydantic's error type. The error's message can quote a value, and a key can be a secret."""
+    path = ".".join(str(part) if isinstance(part, int) or part in declared else "?" for part in details["loc"])
     return f"{path or 'the payload'} ({details['type']})"
+
+
+def _list_strings(schema: object) -> Iterator[str]:
+    """Yield every string in a schema, which includes the names and aliases of all fields."""
+    if isinstance(schema, str):
+        yield schema
+    elif isinstance(schema, dict):
+        yield from _list_strings(list(schema.items()))
+    elif isinstance(schema, list | tuple):
+        for item in schema:
+            yield from _list_strings(item)

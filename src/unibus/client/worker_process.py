@@ -1,9 +1,10 @@
 """What `unibus work` and `run_worker` share: one worker that waits out outages, and stops on a signal."""
 
 import asyncio
+import os
 import signal
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -68,8 +69,29 @@ async def work_until_signal(
         note(f"stopping: running jobs get {shutdown_timeout:g} s to finish, or until a second signal")
         loop.call_later(shutdown_timeout, interrupt)
 
-    with suppress(NotImplementedError):  # on Windows, Ctrl-C cancels the task
-        for signum in (signal.SIGINT, signal.SIGTERM):
-            loop.add_signal_handler(signum, shut_down)
-    with suppress(asyncio.CancelledError):
+    with _handle_stop_signals(shut_down), suppress(asyncio.CancelledError):
         await task
+
+
+@contextmanager
+def _handle_stop_signals(callback: Callable[[], None]) -> Iterator[None]:
+    """Call `callback` in the event loop after Ctrl-C or SIGTERM.
+
+    `loop.add_signal_handler` is missing on Windows, and elsewhere also reports the signals of a handler's forked child.
+    """
+    loop = asyncio.get_running_loop()
+    pid = os.getpid()
+
+    def handle(signum: int, _frame: object) -> None:
+        if os.getpid() == pid:
+            loop.call_soon_threadsafe(callback)
+        elif signum == signal.SIGTERM:  # as from `multiprocessing.Process.terminate`
+            signal.signal(signum, signal.SIG_DFL)
+            signal.raise_signal(signum)
+
+    previous = {signum: signal.signal(signum, handle) for signum in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        yield
+    finally:
+        for signum, handler in previous.items():
+            signal.signal(signum, handler)

@@ -20,13 +20,13 @@ from unibus.testing import TemporaryBus
 pytestmark = pytest.mark.changes_bus
 
 APPLICATION_TESTS = """
-import os, subprocess, sys
+import atexit, os, subprocess, sys
 import pytest
 import unibus.sync
 
-pytest_plugins = ["unibus.testing"]
 unnamed = unibus.sync.connect_lazily()
 named = unibus.sync.connect_lazily(profile="bob")
+atexit.register(lambda: named.room("ops").send("leaked at exit"))
 
 @pytest.mark.parametrize("run", range(2))
 def test_with_bus(unibus_bus, run):
@@ -41,6 +41,11 @@ def test_with_bus(unibus_bus, run):
 def test_without_bus(bus):
     with pytest.raises((unibus.errors.KeyStoreError, unibus.errors.NotFoundError)):
         bus.room("ops").send("leaked")
+"""
+EAGER_CONFTEST = """
+import contextlib, unibus.sync
+with contextlib.suppress(unibus.UnibusError):
+    unibus.sync.connect().room("ops").send("leaked on import")
 """
 
 
@@ -134,8 +139,13 @@ def test_threads_share_one_connection_and_a_forked_child_has_its_own(
     assert [message.text for message in room.history(limit=3)] == ["thread", "child", "parent"]
 
 
+@pytest.mark.parametrize(
+    ("options", "conftest"),
+    [(["-p", "unibus.testing"], EAGER_CONFTEST), ([], 'pytest_plugins = ["unibus.testing"]')],
+    ids=["option", "pytest_plugins"],
+)
 def test_plugin_keeps_the_application_away_from_the_developers_bus(
-    bus: TemporaryBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    bus: TemporaryBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], conftest: str
 ) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     profiles.save_profile(bus.profile("alice"))
@@ -143,7 +153,8 @@ def test_plugin_keeps_the_application_away_from_the_developers_bus(
     monkeypatch.setenv("UNIBUS_URL", bus.url)
     monkeypatch.setenv("UNIBUS_IDENTITY", str(bus.profile("alice").identity))
     (tmp_path / "test_application.py").write_text(APPLICATION_TESTS)
+    (tmp_path / "conftest.py").write_text(conftest)
     before = bus.room.history()
-    result = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, check=False)
+    result = subprocess.run([sys.executable, "-m", "pytest", *options], cwd=tmp_path, check=False)
     assert bus.room.history() == before
     assert result.returncode == 0

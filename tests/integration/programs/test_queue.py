@@ -335,6 +335,21 @@ async def test_second_run_ends_although_the_first_worker_finishes(
     assert len(errors_in(caplog)) == fails
 
 
+async def test_second_run_that_a_stop_cuts_off_is_an_error(
+    open_as: Open, handle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    room, handler = await open_as(handle), Recorder()
+    sent = await room.send("block")
+    ref = (sent.id, (sent.sequence, sent.offset))
+    await forge(room, Update(worker="slow", lease=0.1, count=1, claim=(ref,)))
+    async with working(room.queue("q"), handler):
+        await handler.wait_for("block")
+        await forge(room, Update(worker="slow", lease=0.1, done=(ref,)))
+        await eventually(lambda: "this run continues" in caplog.text)
+    (error,) = errors_in(caplog)
+    assert "will not be repeated" in error
+
+
 @pytest.mark.parametrize("ending", ["done", "purge"])
 async def test_waking_worker_is_stopped_although_its_job_has_ended(open_as: Open, handle: str, ending: str) -> None:
     room, handler = await open_as(handle), Recorder()

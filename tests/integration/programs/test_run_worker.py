@@ -20,8 +20,9 @@ pytestmark = pytest.mark.changes_bus
 
 TIMEOUT = 30
 PROGRAM = """
-import asyncio, functools, logging.config, sys, time
-import unibus.sync
+import asyncio, functools, logging.config, multiprocessing, os, sys, time
+from concurrent.futures import ThreadPoolExecutor
+import unibus.logging, unibus.sync
 
 async def coroutine(job):
     await job.reply("progress")
@@ -47,9 +48,29 @@ async def sleep_in_thread(job):
     await job.reply("progress")
     await asyncio.to_thread(time.sleep, float(job.text))
 
+def fork(job):
+    context = multiprocessing.get_context("fork")
+    started = context.Event()
+    child = context.Process(target=lambda: (started.set(), time.sleep(100)))
+    child.start()
+    started.wait()
+    child.terminate()
+    child.join()
+    return str(child.exitcode)
+
+own_pool = ThreadPoolExecutor()
+
+def use_own_pool(job):
+    return own_pool.submit(str.upper, job.text).result()
+
 logging.config.dictConfig({"version": 1})  # disables the existing loggers, as Django's LOGGING does
 handler, room, timeout = sys.argv[1:]
+if "LOG_ROOM" in os.environ:
+    logging.getLogger().addHandler(unibus.logging.RoomHandler(os.environ["LOG_ROOM"], logging.ERROR))
 unibus.run_worker(room, "q", globals()[handler], attempts=1, shutdown_timeout=float(timeout))
+if handler == "use_own_pool":
+    time.sleep(3)  # longer than a hung handler may delay the exit
+    print("cleaned up", file=sys.stderr)
 """
 Start = Callable[..., "subprocess.Popen[bytes]"]
 
@@ -122,6 +143,38 @@ def test_waits_for_the_bus_and_logs_despite_disabled_loggers(bus: TemporaryBus, 
     with pytest.raises(JobError, match="ValueError"):
         bus.room.queue("q").submit("no number", timeout=TIMEOUT)
     assert "giving up" in log.read_text()
+
+
+def test_room_handler_gets_the_last_failure_and_does_not_silence_the_log(
+    bus: TemporaryBus, start: Start, log: Path
+) -> None:
+    logs = bus.room.client.create_room("logs")
+    start("sleep", LOG_ROOM="logs")
+    bus.room.queue("q").enqueue("no number")
+    assert "giving up" in next(logs.messages("start", timeout=TIMEOUT)).text
+    assert "working on queue q" in log.read_text()
+
+
+def test_handler_can_terminate_its_forked_child(bus: TemporaryBus, start: Start, log: Path) -> None:
+    start("fork")
+    for _ in range(2):
+        reply = bus.room.queue("q").submit("job", timeout=TIMEOUT)
+        assert reply is not None
+        assert int(reply.text) == -signal.SIGTERM
+    assert "stopping" not in log.read_text()
+
+
+def test_idle_thread_does_not_cut_the_programs_cleanup_short(bus: TemporaryBus, start: Start, log: Path) -> None:
+    worker = start("use_own_pool")
+    bus.room.queue("q").submit("job", timeout=TIMEOUT)
+    worker.terminate()
+    assert worker.wait(TIMEOUT) == 0
+    assert log.read_text().endswith("cleaned up\n")
+
+
+def test_handler_must_be_callable() -> None:
+    with pytest.raises(InvalidInputError, match="got 'pack'"):
+        unibus.run_worker("ops", "q", "pack")  # type: ignore[arg-type]
 
 
 def test_wrong_room_ends_with_one_line(start: Start, log: Path) -> None:

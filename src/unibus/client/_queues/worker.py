@@ -123,6 +123,10 @@ class Worker:
             await wait_first(self._follow(), retry_outages(self._refill), self._send_updates(), self._watch_stop())
         finally:
             self._leaving = True
+            for key in self._done_elsewhere:
+                log.error(
+                    "job %s is done, but its second run is cut off and will not be repeated: check its output", key
+                )
             await cancel_tasks(*self._running.values())
             await cancel_tasks(*self._stuck_threads)  # the threads may outlive the event loop
             with suppress(UnibusError, TimeoutError):  # if the update is not stored, the leases expire instead
@@ -332,7 +336,7 @@ class Worker:
         earlier = f"; earlier: {job.error}" if job.error else ""
         if job.stops >= MAX_STOPS:
             attempts = job.attempts  # a sender cannot retry a job that had no attempt
-            error = f"its worker was stopped {MAX_STOPS} times while it ran, by deploys or by the job itself{earlier}"
+            error = f"its worker was stopped {MAX_STOPS} times while it ran, by deploys or by a job{earlier}"
         elif job.id in self._takeovers or not job.error:
             error = f"its worker died or lost the lease{earlier}"
         else:  # the previous worker allowed more attempts than this one

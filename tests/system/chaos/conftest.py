@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import Cluster, open_cluster
+from tests.system.chaos.events import MACHINES
 from tests.system.chaos.history import MESSAGES, find_violations, longest_wait
 from tests.system.chaos.network import Network
 from tests.system.chaos.workload import workload
@@ -64,8 +65,8 @@ class ChaosHarness:
 
 @pytest.fixture(scope="session")
 def network() -> Network:
-    """Three connected network namespaces."""
-    instance = Network(["n1", "n2", "n3"])
+    """A network namespace for each machine, all connected."""
+    instance = Network(MACHINES)
     instance.create()
     return instance
 
@@ -73,7 +74,7 @@ def network() -> Network:
 @pytest.fixture
 async def chaos(network: Network, tmp_path: Path) -> AsyncIterator[ChaosHarness]:
     """A harness whose cluster is not started yet. Node logs are saved in `tmp_path`."""
-    async with open_cluster(tmp_path / "nodes", network.nodes()) as instance:
+    async with open_cluster(tmp_path / "nodes", network.nodes()[:3]) as instance:
         for node in instance.nodes:
             node.command_prefix = network.exec_prefix(node.name)
         yield ChaosHarness(network, instance)

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Literal
 
 from unibus.deploy.local import LocalNode
 
@@ -57,6 +58,10 @@ class Network:
             run("ip", "-n", name, "link", "set", "lo", "up")
             run("ip", "-n", name, "address", "add", f"{self.address(name)}/24", "dev", "eth0")
             run("ip", "-n", name, "link", "set", "eth0", "up")
+
+    def set_link(self, name: str, state: Literal["up", "down"]) -> None:
+        """Plug in or unplug a namespace's cable."""
+        run("ip", "link", "set", f"v{name}", state)
 
     def drop(self, source: str, target: str) -> None:
         """Drop all packets from `source` to `target`."""

@@ -10,8 +10,9 @@ from unibus.server.daemon.heartbeats import (
     PeerState,
     SharedSettings,
     clock_skew,
-    find_broken_links,
+    describe_broken_links,
     find_name_conflict,
+    find_peer_problems,
     find_settings_conflict,
     node_statuses,
     parse_heartbeats,
@@ -71,7 +72,24 @@ def test_broken_links_are_reported_by_direction_and_only_between_live_nodes() ->
         ("c", heartbeat(receiving_from=None), 1000.0),
         ("down", heartbeat(receiving_from=()), 900.0),
     )
-    assert find_broken_links(states) == ["b receives nothing from a: check the network between them"]
+    assert describe_broken_links(states) == ["b receives nothing from a: check the network between them"]
+    assert [node.silent_peers for node in node_statuses(states)] == [[], ["a"], [], []]
+
+
+def test_loss_is_reported_by_the_peers_even_while_its_node_is_down() -> None:
+    states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(data_loss=True), 900.0))
+    ((reason, code),) = find_peer_problems(states, "a", removed=()).items()
+    assert (reason.partition(":")[0], code) == (
+        "b reports that the cluster has lost acknowledged data",
+        "peer-data-loss",
+    )
+    assert find_peer_problems(states, "b", removed=()) == {}
+
+
+def test_removed_name_is_reported_only_while_it_has_a_heartbeat() -> None:
+    states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(), 900.0))
+    assert find_peer_problems(states, "a", removed={"c"}) == {}
+    assert list(find_peer_problems(states, "a", removed={"b"}).values()) == ["node-removed"]
 
 
 def test_name_conflict_is_detected() -> None:

@@ -162,6 +162,7 @@ class StoryRunner:
             case "heal":
                 self._network.heal()
             case "take snapshot":
+                await self._traffic.send_only()  # the nodes would also notice lost records and files, and all stop
                 machines[0].take_snapshot()
             case "start from snapshot":
                 await self._traffic.close()  # new messages would reuse the lost sequence numbers

@@ -41,8 +41,8 @@ STORIES = {
         Event("back up"),
     ],
     "old-snapshot-outvotes-the-good-copy": [
-        Event("take snapshot", ("n1",)),
-        Event("stop", ("n3",), away=("n3",)),
+        Event("take snapshot", ("n1",), pause=1),
+        Event("stop", ("n3",), away=("n3",), pause=15),
         Event("stop", ("n1", "n2"), away=("n1", "n2")),
         Event("start from snapshot", ("n1",)),
         Event("start", ("n3",), pause=20),

@@ -111,6 +111,10 @@ class Traffic:
             await keep_trying("run a job", partial(self._submit, bob, "steady"), recovery_deadline())
         assert not self._repeated_jobs
 
+    async def send_only(self) -> None:
+        """Stop the uploads and revocations, so that the old clients only add messages from now on."""
+        await cancel_tasks(*self._writers[-2:])
+
     async def close(self) -> None:
         """Disconnect the old clients."""
         await cancel_tasks(*self._writers)

@@ -12,10 +12,12 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import permutations
 from pathlib import Path
 
 from tests.support.archives import Forgery
 from tests.support.cluster import Cluster, open_cluster
+from tests.support.internals import context_of
 from tests.support.polling import eventually
 from tests.system.chaos.events import Event, State, Story, apply, initial_state, plan_repair
 from tests.system.chaos.machines import Machine
@@ -25,6 +27,7 @@ from tests.system.chaos.truth import find_untruths
 from tests.system.compat.releases import PREVIOUS, build_release
 from unibus._util.tasks import cancel_tasks
 from unibus.client._http.health import fetch_health
+from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.deploy.hosts.health import HEALTH_TIMEOUT
 from unibus.deploy.local import environment
 from unibus.errors import ConstraintError, NotFoundError, UnavailableError, UnibusError
@@ -44,8 +47,13 @@ main()
 """A daemon of any release that applies retention every ten seconds, or a short story would never meet a purge."""
 
 
+class _PinnedPool(NodePool):
+    def update(self, advertised: Iterable[object]) -> None:
+        """Ignore the nodes that the cluster advertises."""
+
+
 async def run_story(story: Story, network: Network, directory: Path) -> None:
-    """Run a story, and then repair the cluster. A failure's notes tell what happened, and where the logs are."""
+    """Run a story, and then repair the cluster. A failure's notes give the health reports, and say where the logs are."""
     async with open_cluster(directory / "nodes", network.nodes()) as cluster:
         runner = StoryRunner(story, cluster, network, directory)
         try:
@@ -68,11 +76,11 @@ class StoryRunner:
         self._machines = {node.name: Machine(node, network) for node in cluster.nodes}
         self._traffic = Traffic(cluster, directory)
         self._state = initial_state(story.size)
-        self._timeline: list[str] = []
         self._check_count = 0
         for node in cluster.nodes:
-            python = build_release(PREVIOUS) / "python" if node.name == story.old_node else sys.executable
-            node.command_prefix = (*network.exec_prefix(node.name), str(python), "-c", DAEMON)
+            is_old = node.name == story.old_node
+            python = [str(build_release(PREVIOUS) / "python"), "-I"] if is_old else [sys.executable]
+            node.command_prefix = (*network.exec_prefix(node.name), *python, "-c", DAEMON)
             node.env["UNIBUS_KV_REPLICAS"] = str(story.size)
 
     async def run(self) -> None:
@@ -93,8 +101,8 @@ class StoryRunner:
         await self._traffic.finish(self._state.members)
 
     async def describe(self) -> str:
-        """Return the story, what has happened so far, and what each node reports."""
-        lines = [repr(self._story), *self._timeline]
+        """Return the story, and what each node reports."""
+        lines = [repr(self._story)]
         for name, health in (await self._fetch_reports(self._machines)).items():
             (self._directory / f"{name}.json").write_text(health.model_dump_json(indent=1))
             lines.append(f"{name}: {health.status}, {health.availability_problem or 'available'}, {health.reasons}")
@@ -112,7 +120,7 @@ class StoryRunner:
             self._network.heal()
 
     def _log(self, text: str) -> None:
-        self._timeline.append(f"{time.strftime('%H:%M:%S', time.gmtime())} {text}")
+        print(time.strftime("%H:%M:%S", time.gmtime()), text)  # noqa: T201 - pytest shows it after a failure
 
     async def _play(self, event: Event) -> None:
         self._log(str(event))
@@ -256,6 +264,21 @@ class StoryRunner:
             report = await verify_backup(path, progress=lambda *_: None)
             assert not report.damage
             assert Forgery(path, self._directory).messages.messages >= acknowledged
+        if len(self._state.cut) == 1 and not self._state.down:
+            for name in set(self._state.running) - {self._story.old_node}:
+                await self._back_up_on(name)
+
+    async def _back_up_on(self, name: str) -> None:
+        """A single node may be unable to make a backup while a link is broken, but must then name the link."""
+        async with self._cluster.connect_as("ada", name, only=True) as ada:
+            context_of(ada).api.nodes = _PinnedPool(parse_urls(self._cluster[name].url))
+            try:
+                await self._traffic.back_up(ada)
+            except UnavailableError as error:
+                self._log(f"no backup on {name}: {error.message}")
+                (link,) = self._state.cut
+                if not any(f"{a} receives nothing from {b}" in error.message for a, b in permutations(link)):
+                    raise AssertionError(f"the error of {name} does not name the broken link") from error
 
     async def _check_service(self) -> None:
         """Each check tries another node first, whether or not that node works."""

@@ -156,10 +156,6 @@ class Story:
     size: int = 3
     old_node: str | None = None
 
-    @property
-    def variant(self) -> str:
-        return f"{self.size}-nodes-mixed" if self.old_node else f"{self.size}-nodes"
-
 
 def generate(seed: int) -> Story:
     """Return three to six events. Every fifth seed has five nodes, and every fourth a node of the previous release."""

@@ -19,7 +19,7 @@ from tests.support.builders import first_identity
 from tests.support.clients import Tail, tail
 from tests.support.cluster import Cluster
 from tests.support.polling import eventually
-from unibus import Client, Message, connect
+from unibus import Client, Message, connect, retry_outages
 from unibus._util.tasks import cancel_tasks
 from unibus.errors import UnavailableError, UnknownUserError
 
@@ -192,7 +192,8 @@ class Traffic:
             return job.text
 
         room = await bob.room("jobs")
-        worker = asyncio.create_task(room.queue(queue).work(run_job, since="start", lease=10))
+        work = partial(room.queue(queue).work, run_job, since="start", lease=10)
+        worker = asyncio.create_task(retry_outages(work))
         try:
             yield
         finally:

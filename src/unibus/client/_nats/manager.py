@@ -253,7 +253,8 @@ class ConnectionManager:
         """Close `connection` and switch nodes. Return False, and do nothing, if there is only one node."""
         if self._locator.node_count == 1:
             return False
-        self._locator.demote_node()
+        if not connection.closed.is_set():  # or another caller has already switched
+            self._locator.demote_node()
         await connection.close()
         return True
 

@@ -186,6 +186,10 @@ class RoomReader:
                         await connection.opening_slots.acquire()
                     try:
                         opening, state = await self._open_delivery(connection, self._inbox, stack)
+                    except TimeoutError:
+                        # At the end of a broken link, a node stores messages, but cannot reach every consumer's host.
+                        await self._connections.fail_over(connection)
+                        raise
                     finally:
                         connection.opening_slots.release()
                     lagging_nodes = 0

@@ -22,7 +22,6 @@ class Machine:
         self._network = network
         self._image = node.data_dir.with_suffix(".image")
         self._snapshot = node.data_dir.with_suffix(".snapshot")
-        self._is_mounted = False  # `Path.is_mount` cannot tell after a power cut, because `stat` fails
 
     @property
     def is_running(self) -> bool:
@@ -36,10 +35,9 @@ class Machine:
             self._image.touch()
             os.truncate(self._image, IMAGE_BYTES)
             run("mkfs.ext4", "-q", "-F", self._image)
-        if not self._is_mounted:
+        if not data_dir.is_mount():
             data_dir.mkdir(exist_ok=True)
             run("mount", "-o", "loop", self._image, data_dir)
-            self._is_mounted = True
             data_dir.chmod(0o700)
 
     async def start(self) -> None:
@@ -62,17 +60,20 @@ class Machine:
         """Lose all unsynced data, and vanish from the network without closing any connection."""
         self.freeze()
         self._network.set_link(self.node.name, "down")
-        if self._is_mounted:
+        if self.node.data_dir.is_mount():
             _shut_down_file_system(self.node.data_dir)
+            # The other nodes' mount namespaces keep the dead file system, and mounting the same file would reuse it.
+            copy = self._image.with_suffix(".copy")
+            run("cp", "--sparse=always", self._image, copy)
+            copy.replace(self._image)
         await self.switch_off()
 
     async def switch_off(self) -> None:
         """Kill the processes, and unmount the disk."""
         if self.is_running:
             await self.node.kill()
-        if self._is_mounted:
+        if self.node.data_dir.is_mount():
             run("umount", "--lazy", self.node.data_dir)
-            self._is_mounted = False
 
     async def discard_disk(self) -> None:
         await self.switch_off()

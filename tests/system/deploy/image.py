@@ -36,7 +36,7 @@ mountpoint -q $formats || mount -t binfmt_misc binfmt_misc $formats
 """Lets arm64 programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
 _ADAPT_UNITS_SCRIPT = """\
 mkdir "{root}/etc/systemd/system/service.d"
-printf '[Service]\\nLoadCredential=\\nPrivateUsers=no\\n' >"{root}/etc/systemd/system/service.d/qemu.conf"
+printf '[Service]\\nLoadCredential=\\nPrivateIPC=no\\nPrivateUsers=no\\n' >"{root}/etc/systemd/system/service.d/qemu.conf"
 """
 """Turns off the settings whose namespaces qemu cannot create."""
 

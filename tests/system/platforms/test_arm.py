@@ -1,6 +1,6 @@
 """Runs Debian's arm64 system under qemu-user. Needs root.
 
-qemu cannot apply the units' system call filters or `PrivateUsers`, so those stay untested on ARM.
+qemu cannot apply the units' system call filters, `PrivateIPC` or `PrivateUsers`, so those stay untested on ARM.
 """
 
 import shutil

@@ -13,30 +13,27 @@ from tests.support.cli import CliUser
 from tests.support.paths import ROOT
 from tests.system.deploy.checkout import CLUSTER, POSTURE, PROGRAMS, Operator, prepare_home
 from tests.system.deploy.hosts import HostAddresses, Hosts
-from unibus.deploy import release
 
 pytestmark = [pytest.mark.desktop, pytest.mark.timeout(1800)]
 
 ADDRESSES = {f"n{number}": HostAddresses(f"10.88.0.{number}", f"10.99.0.{number}") for number in (1, 2, 3)}
 ENTER_SCRIPT = """\
 mount --mkdir --bind -o ro "$1" "$0/source"
-mount --mkdir --bind -o ro "$2" "$0/dist"
 mount --rbind /dev "$0/dev"
 mount -t proc proc "$0/proc"
-exec chroot "$0" /usr/bin/env -i PATH=/venv/bin:/usr/bin sh -e -c "$3"
+exec chroot "$0" /usr/bin/env -i PATH=/venv/bin:/usr/bin sh -e -c "$2"
 """
 TUTORIAL_SCRIPT = """\
 python3 -m venv /venv
-pip install --quiet /dist/unibus-*.whl
+pip install --quiet /source
 python -c 'import platform; print(platform.machine())'
 python /source/scripts/tutorial.py /source/docs/start/services.md
 """
 
 
 def test_fleet_tutorial_on_arm64(tmp_path: Path) -> None:
-    release.write_wheel(tmp_path)
     with Hosts(tmp_path / "hosts", {}, emulated={"pi": "arm64"}) as hosts:
-        result = hosts.run("sh", "-e", "-c", ENTER_SCRIPT, hosts.mount_image("pi"), ROOT, tmp_path, TUTORIAL_SCRIPT)
+        result = hosts.run("sh", "-e", "-c", ENTER_SCRIPT, hosts.mount_image("pi"), ROOT, TUTORIAL_SCRIPT)
     assert result.returncode == 0, result.stderr
     assert result.stdout.splitlines() == ["aarch64", "ok  /source/docs/start/services.md"]
 

@@ -35,8 +35,9 @@ mountpoint -q $formats || mount -t binfmt_misc binfmt_misc $formats
 """
 """Lets arm64 programs run, with Debian's qemu-user-static. Run it in a mount namespace, whose end undoes it."""
 _ADAPT_UNITS_SCRIPT = """\
-mkdir "{root}/etc/systemd/system/service.d"
-printf '[Service]\\nLoadCredential=\\nPrivateIPC=no\\nPrivateUsers=no\\n' >"{root}/etc/systemd/system/service.d/qemu.conf"
+drop_ins="{root}/etc/systemd/system/service.d"
+mkdir "$drop_ins"
+printf '[Service]\\nLoadCredential=\\nPrivateIPC=no\\nPrivateUsers=no\\n' >"$drop_ins/qemu.conf"
 """
 """Turns off the settings whose namespaces qemu cannot create."""
 

@@ -12,6 +12,7 @@ from unibus import admin, queues, sync
 
 PAIRS: list[tuple[Any, Any]] = [
     (unibus.Client, sync.Client),
+    (unibus.LazyClient, sync.LazyClient),
     (unibus.Room, sync.Room),
     (unibus.Message, sync.Message),
     (unibus.Decision, sync.Decision),

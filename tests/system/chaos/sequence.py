@@ -53,7 +53,7 @@ class _PinnedPool(NodePool):
 
 
 async def run_story(story: Story, network: Network, directory: Path) -> None:
-    """Run a story, and then repair the cluster. A failure's notes give the health reports, and say where the logs are."""
+    """Run a story, and then repair the cluster. A failure's notes give the health reports and the logs' path."""
     async with open_cluster(directory / "nodes", network.nodes()) as cluster:
         runner = StoryRunner(story, cluster, network, directory)
         try:

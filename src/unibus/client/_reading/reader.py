@@ -186,10 +186,6 @@ class RoomReader:
                         await connection.opening_slots.acquire()
                     try:
                         opening, state = await self._open_delivery(connection, self._inbox, stack)
-                    except TimeoutError:
-                        # At the end of a broken link, a node stores messages, but cannot reach every consumer's host.
-                        await self._connections.fail_over(connection)
-                        raise
                     finally:
                         connection.opening_slots.release()
                     lagging_nodes = 0
@@ -282,8 +278,13 @@ class RoomReader:
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
-        with connection.track_delivery_request() as count_answered:
-            data = await inbox.wait_while_active(pending_reply, count_answered)
+        try:
+            with connection.track_delivery_request() as count_answered:
+                data = await inbox.wait_while_active(pending_reply, count_answered)
+        except TimeoutError:
+            # At the end of a broken link, a node still stores messages, but cannot reach every consumer's host.
+            await self._connections.fail_over(connection)
+            raise
         try:
             reply = parse_delivery_reply(data)
         except BrokerUnavailableError as error:

@@ -33,7 +33,7 @@ async def remove_voter(conns: SystemConnections, node: str, local_node: str) -> 
     if own_state is None:
         raise BrokerUnavailableError("this node's nats-server has not joined the cluster: use another node")
     if own_state.id != derive_peer_id(local_node):
-        raise ConstraintError(f"cannot remove {node} with this version of nats-server: use the one that unibus bundles")
+        raise ConstraintError(f"cannot remove {node} with this version of nats-server: use the bundled version")
     return await conns.system_js.remove_server(derive_peer_id(node))
 
 

@@ -34,6 +34,7 @@ remove-broken-venv:
 # An existing environment keeps its Python. Creating it again with another Python would mix the two.
 $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.platform != "win32" and sys.maxsize > 2**32 else "this needs 64-bit Linux or macOS: for a client, see docs/install.md")'
 	[ -e $@ ] || $(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
 	$(PIP) --require-hashes -r $(VENV)/runtime.txt
@@ -89,7 +90,8 @@ test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root
 	@tests/install-clients
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m deploy
 
-test-desktop: $(STAMP) ## the client under Wine, and its dependencies on other platforms; needs micromamba
+test-desktop: $(STAMP) ## the client under Wine, a node on a simulated macOS, and arm64 under qemu; needs root and micromamba
+	@tests/install-packages $(HOST_PACKAGES)
 	@tests/install-packages tests/system/platforms/debian-packages-desktop.txt
 	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/python -m pytest -m desktop tests/system/platforms
@@ -109,8 +111,9 @@ test-compat: $(STAMP) ## run the previous and the oldest release against this on
 	@tests/install-packages $(HOST_PACKAGES)
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m release tests/system/compat tests/system/deploy
 
-chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 20 minutes
-	@tests/system/chaos/run
+chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 30 minutes
+	@tests/system/chaos/run -k "not test_sequences"
+	@JOBS=3 tests/system/chaos/run -k test_sequences
 
 test-long: SUITES := test-slow test-stress test-versions test-desktop test-container test-compat test-deploy chaos
 # A release has just upgraded the lock, so the other suites already run with the newest dependencies.

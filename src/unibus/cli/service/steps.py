@@ -12,7 +12,7 @@ from unibus._errors import StartupError
 from unibus._machine.backup_status import BackupStatus
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.files import read_text
-from unibus._util.platforms import LINUX
+from unibus._util.platforms import SERVER_SUPPORTED
 from unibus.cli.context import CliContext
 from unibus.cli.output import print_line, print_note
 from unibus.cli.service.status import print_status
@@ -32,8 +32,10 @@ def open_manager(
     cli: CliContext, *, lock: bool = True, installed: bool = False, needs_systemd: bool = True
 ) -> "Iterator[ServiceManager]":
     """Yield the manager of this user's services. With `installed`, raise NotFoundError if no service is installed."""
-    if not LINUX:
-        raise StartupError("services need Linux with systemd")
+    if not SERVER_SUPPORTED:  # a service's release includes the node's packages
+        raise StartupError(
+            "services need 64-bit Linux with systemd: to run a program here, see docs/how-to/start-at-boot.md"
+        )
     from unibus.deploy import release
     from unibus.ops.systemd.manager import ServiceManager
 
@@ -87,7 +89,7 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
         warn_of_new_backup_contents(manager)
     if service.kind == "backup":
         BackupStatus.delete(manager.root)  # an earlier unibus serve may have left a status file
-        manager.report("taking a backup")
+        (print_note if cli.json else print_line)("taking a backup")  # which changes no service
         if not host.try_systemctl("start", service.unit):
             raise StartupError(f"the timer is installed, but the backup failed: {service.log_hint}")
     root_steps = host.plan_proxy(service, manager.root) if service.sites else []
@@ -102,7 +104,7 @@ def install_service(cli: CliContext, manager: "ServiceManager", service: Service
                 f"the service runs, but https://{service.domain} does not work yet: {problem} (see sudo journalctl -u "
                 "caddy). point the name's DNS records at this host, open TCP ports 80 and 443, and repeat this command"
             )
-    print_status(cli, manager, list(manager.services.values()) if upgrade else [service])
+    print_status(cli, manager, list(manager.services.values()) if upgrade else [service], changed=manager.changed)
     for step in () if expects_linger else host.plan_linger():
         print_note(f"services run only while you are logged in. to keep them running:\n  sudo {step}")
 

@@ -53,6 +53,8 @@ class Plan:
     large_store_megabytes: int = 2000
     large_store_idle_seconds: float = 180.0
     backup_store_megabytes: int = 1000
+    large_fleets: tuple[tuple[int, int], ...] = ((1000, 5), (3000, 60))  # machines, and seconds between their reports
+    growth_window: float = 180.0  # seconds
 
 
 QUICK = Plan(
@@ -101,4 +103,6 @@ QUICK = Plan(
     large_store_megabytes=120,
     large_store_idle_seconds=0.0,
     backup_store_megabytes=120,
+    large_fleets=((10, 5),),
+    growth_window=10.0,
 )

@@ -46,7 +46,7 @@ def count_reports(megabytes: int) -> int:
     return int(megabytes * MEGABYTE / STORED_REPORT_BYTES)
 
 
-class _Sender:
+class Sender:
     """One session of one user, in a room whose log ends with `last_record`."""
 
     def __init__(self, identity: IdentityKeys, room: RoomData, last_record: Append) -> None:
@@ -74,9 +74,9 @@ class _Sender:
 
 
 class Senders(NamedTuple):
-    machines: list[_Sender]
-    quiet: _Sender
-    dormant: list[_Sender]
+    machines: list[Sender]
+    quiet: Sender
+    dormant: list[Sender]
 
 
 async def write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> Senders:
@@ -90,9 +90,9 @@ async def write_records(data: Path, age: int, dormant_rooms: Sequence[str]) -> S
     logs = {room.id: list(room.changes()) for room in (fleet, quiet, people, *dormant)}
     await write_store(data, chain(bus.changes, *logs.values()))
     return Senders(
-        [_Sender(machine, fleet, logs[fleet.id][-1]) for machine in MACHINES],
-        _Sender(OWNER, quiet, logs[quiet.id][-1]),
-        [_Sender(OWNER, room, logs[room.id][-1]) for room in dormant],
+        [Sender(machine, fleet, logs[fleet.id][-1]) for machine in MACHINES],
+        Sender(OWNER, quiet, logs[quiet.id][-1]),
+        [Sender(OWNER, room, logs[room.id][-1]) for room in dormant],
     )
 
 
@@ -127,7 +127,7 @@ async def build_store(
     senders = await write_records(node.data, age, dormant_rooms)
     if reports:
         await _create_stream(node, None if due_in is None else age + due_in - OVERDUE_SECONDS)
-        await _fill_stream(node, generate_frames(senders, reports, real_seconds))
+        await fill_stream(node, generate_frames(senders, reports, real_seconds))
 
 
 @asynccontextmanager
@@ -164,7 +164,7 @@ async def _create_stream(node: Node, max_age: int | None) -> None:
     await node.stop()
 
 
-async def _fill_stream(node: Node, frames: Iterator[StoredFrame]) -> None:
+async def fill_stream(node: Node, frames: Iterator[StoredFrame]) -> None:
     write_blocks(node.data / MESSAGES_DIR / f"jetstream/CORE/streams/{STREAM}/msgs", frames)
     # Indexing reads every block, so another process must do the measured work, with empty caches.
     await node.start(slow=False)

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     )
     from unibus.client._http.health import fetch_health
     from unibus.client._http.nodes import parse_urls
+    from unibus.client._queues.overview import DEFAULT_LATE, QueueOverview, QueueSummary
+    from unibus.client._queues.rows import MAX_QUEUES
     from unibus.client._reading.lag import Lag, measure_lag, save_interval
     from unibus.client._sending.batching import MAX_MESSAGE_BYTES
     from unibus.client._state.cursors import list_cursors
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
         ignore_requests,
         is_deleted,
         joined_at,
+        open_queue_overview,
         sync_before_cursor,
         verify_room_key,
     )
@@ -67,6 +70,8 @@ else:
             "unibus.client._attention.questions": "is_late",
             "unibus.client._http.health": "fetch_health",
             "unibus.client._http.nodes": "parse_urls",
+            "unibus.client._queues.overview": "DEFAULT_LATE QueueOverview QueueSummary",
+            "unibus.client._queues.rows": "MAX_QUEUES",
             "unibus.client._reading.lag": "Lag measure_lag save_interval",
             "unibus.client._sending.batching": "MAX_MESSAGE_BYTES",
             "unibus.client._state.cursors": "list_cursors",
@@ -75,8 +80,8 @@ else:
             ),
             "unibus.client.messages": "END_OF_FRAME StartPosition closing_of",
             "unibus.client.room": (
-                "check_deletable follow_messages ignore_requests is_deleted joined_at sync_before_cursor "
-                "verify_room_key"
+                "check_deletable follow_messages ignore_requests is_deleted joined_at open_queue_overview "
+                "sync_before_cursor verify_room_key"
             ),
             "unibus.client.setup.bootstrap": "create_bus",
             "unibus.client.setup.join": "redeem_token",

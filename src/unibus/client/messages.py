@@ -548,12 +548,15 @@ def queue_of(message: Message) -> str | None:
     return block.queue or "" if block and block.kind == QUEUE_EVENT else None
 
 
+def submitted_to(message: Message) -> str | None:
+    """Return the name of the queue that `message` was submitted to, or None for an ordinary message."""
+    block = message._block  # noqa: SLF001 - same module
+    return block.to_queue if block and isinstance(block.to_queue, str) else None
+
+
 def is_for_queue(message: Message, name: str | None) -> bool:
     """Return whether `message` was submitted to the queue `name`, or to no queue in particular."""
-    block = message._block  # noqa: SLF001 - same module
-    if block is None or not isinstance(block.to_queue, str):
-        return True
-    return block.to_queue == name
+    return submitted_to(message) in {None, name}
 
 
 def status_of(message: Message) -> AlertStatus | None:

@@ -57,6 +57,7 @@ if TYPE_CHECKING:  # imported on first use, so that a program that only sends st
     from unibus.client._blobs.blobs import RoomBlobs
     from unibus.client._blobs.manifests import Blob
     from unibus.client._logs.history import RoomChange
+    from unibus.client._queues.overview import QueueOverview
     from unibus.client._queues.queue import Queue
     from unibus.client._reading.cursor import RewindRange
     from unibus.client._reading.reader import RoomReader
@@ -1086,6 +1087,19 @@ def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:
 def joined_at(room: Room) -> int:
     """Return when this identity last became a member, in Unix seconds by the clock of that record's signer."""
     return room._log.state.added_at[room._context.user]  # noqa: SLF001 - not public API
+
+
+def open_queue_overview(
+    room: Room, *, queues: Sequence[str] = (), trusted: Sequence[str] = (), max_frames: int | None = None
+) -> "QueueOverview":
+    """Return a reader of all the room's queues. Raise `InvalidInputError` for an invalid name or an unknown user."""
+    from unibus.client._queues.overview import QueueOverview
+
+    for name in queues or ["any"]:
+        room.queue(name, workers=trusted)
+    context = room._context  # noqa: SLF001 - not public API
+    session = room._session  # noqa: SLF001 - not public API
+    return QueueOverview(context, session, room, queues=queues, trusted=trusted, max_frames=max_frames)
 
 
 async def verify_room_key(room: Room) -> None:

@@ -2,14 +2,16 @@
 
 import sys
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 import click
 
 import unibus
+from unibus import _facade
+from unibus._util.text import format_duration, shorten
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import (
     examples,
@@ -22,18 +24,20 @@ from unibus.cli.output import (
     text_or_base64,
 )
 from unibus.cli.text_arguments import TextCommand, encode_arguments
-from unibus.errors import JobError, NotFoundError, ReplyTimeoutError
+from unibus.errors import JobError, NotFoundError, ReplyTimeoutError, UnlistedWorkersError
 
 if TYPE_CHECKING:
     from unibus import Client, Message, Room
+    from unibus._facade import QueueOverview, QueueSummary
     from unibus.queues import Job, Queue
 
 STATES = ("waiting", "running", "failed")
 MAX_SHOWN = 20  # per state
 FAILED_STATUS = 3
 TIMEOUT_STATUS = 124  # as in timeout(1)
-_COLUMNS = ("POSITION", "STATE", "ATTEMPTS", "FROM", "MESSAGE", "DETAIL")
+_COLUMNS = ("POSITION", "STATE", "AGE", "ATTEMPTS", "FROM", "MESSAGE", "DETAIL")
 _TEXT_WIDTH = 30
+_WORKERS_WIDTH = 60
 F = TypeVar("F", bound=Callable[..., None])
 
 _workers_option = click.option(
@@ -129,27 +133,43 @@ def _print_reply(reply: "Message") -> None:
 def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     """List the queues in ROOM.
 
-    Jobs are counted for the queues that you, or the users in --worker, have worked on.
+    Each queue appears as its own workers see it. OLDEST is the age of its oldest waiting or running job. A queue with
+    submitted jobs but no worker appears too, because its name may be mistyped.
+
+    Any member can add a row. With --worker, the queues that those users have worked on are counted from only their
+    claims, as `unibus queue show` does.
     """
-    values = list[object]()
-    rows = list[tuple[str, ...]]()
 
-    async def count_jobs(client: "Client") -> None:
-        target = await client.room(room)
-        trusted = workers or [client.user.handle]
-        for name, handles in (await target.queues()).items():
-            counts: dict[str, int | None] = dict.fromkeys(STATES)
-            with suppress(NotFoundError):
-                if set(trusted) & set(handles):
-                    found = Counter[str]([job.state async for job in target.queue(name, workers=workers).jobs()])
-                    counts = {state: found[state] for state in STATES}
-            values.append({"queue": name, "workers": handles, **counts})
-            rows.append(
-                (name, ", ".join(handles), *("-" if count is None else str(count) for count in counts.values()))
-            )
+    async def read_queues(client: "Client") -> "QueueOverview":
+        overview = _facade.open_queue_overview(await client.room(room), trusted=workers or [client.user.handle])
+        await overview.refresh()
+        return overview
 
-    cli.run_with_client(count_jobs)
-    cli.print_table(values, ("QUEUE", "WORKERS", *map(str.upper, STATES)), rows)
+    overview = cli.run_with_client(read_queues)
+    summaries, omitted = overview.summarize()
+    by_name: dict[str, list[QueueSummary]] = {name: [] for name in overview.roster.handles}
+    for summary in summaries:
+        by_name.setdefault(summary.queue, []).append(summary)
+    values = []
+    rows: list[tuple[str, ...]] = []
+    for name in sorted(by_name):
+        trusted = overview.summarize_trusted(name)
+        handles = sorted(overview.roster.handles.get(name, ()))
+        counts = trusted.counts if trusted else dict.fromkeys(STATES)
+        views = [{"workers": view.workers, **view.counts, "oldest_age": view.age} for view in by_name[name]]
+        values.append({"queue": name, "workers": handles, **counts, "rows": views})
+        rows += map(_format_queue, [trusted] if workers and trusted else by_name[name])
+    cli.print_table(values, ("QUEUE", "WORKERS", *map(str.upper, STATES), "OLDEST"), rows)
+    for handle in sorted(omitted):
+        print_note(f"{handle} has more than {_facade.MAX_QUEUES} queues, and the others have no row")
+
+
+def _format_queue(summary: "QueueSummary") -> tuple[str, ...]:
+    workers = shorten(", ".join(summary.workers), _WORKERS_WIDTH) or "(none)"
+    if summary.is_abandoned:
+        workers += " (removed)"
+    age = "-" if summary.age is None else format_duration(summary.age)
+    return summary.queue, workers, *map(str, summary.counts.values()), age
 
 
 @command.command(
@@ -175,7 +195,7 @@ def show(cli: CliContext, room: str, job_id: str | None, queue: str, workers: tu
     rows = []
 
     async def list_jobs(target: "Room") -> None:
-        async for job in target.queue(queue, workers=workers).jobs():
+        async for job in _list_jobs(target, target.queue(queue, workers=workers)):
             counts[job.state] += 1
             if cli.json:
                 print_json(_describe(job))
@@ -266,6 +286,24 @@ def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], f
     cli.print_result({"room": room, "queue": queue, "purged": count}, f"purged {_count_jobs(count)}")
 
 
+async def _list_jobs(room: "Room", queue: "Queue") -> "AsyncIterator[Job]":
+    """Yield a queue's unfinished jobs, even if it has never had a worker, so that they can be seen and cancelled."""
+    try:
+        async for job in queue.jobs():
+            yield job
+    except UnlistedWorkersError:
+        raise
+    except NotFoundError:
+        overview = _facade.open_queue_overview(room, queues=[queue.name])
+        await overview.refresh()
+        summaries, _ = overview.summarize()
+        if not summaries or summaries[0].workers:
+            raise
+        print_note(f"queue {queue.name} has no worker: check its name, or start one")
+        for job in await overview.fetch_jobs(summaries[0]):
+            yield job
+
+
 async def _find_jobs(
     room: "Room", queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
 ) -> "tuple[Queue, list[Job]]":
@@ -277,7 +315,7 @@ async def _find_jobs(
     wanted = {text if "-" in text else str(unibus.Position.parse(text)) for text in positions}  # only ids have a "-"
     jobs = [
         job
-        async for job in group.jobs()
+        async for job in _list_jobs(room, group)
         if state in {job.state, "unfinished"} and (not wanted or wanted & _names_of(job))
     ]
     if unknown := wanted.difference(*map(_names_of, jobs)):
@@ -294,6 +332,10 @@ def _count_jobs(count: int) -> str:
     return "1 job" if count == 1 else f"{count:,} jobs"
 
 
+def _age_of(job: "Job") -> float:
+    return max(0.0, (datetime.now(UTC) - _facade.stored_at(job.message)).total_seconds())
+
+
 def _describe(job: "Job") -> dict[str, object]:
     message = job.message
     return {
@@ -301,6 +343,7 @@ def _describe(job: "Job") -> dict[str, object]:
         "job_id": job.id,
         "position": str(message.position),
         "state": job.state,
+        "age": _age_of(job),
         "attempts": job.attempts,
         "worker": job.worker,
         "error": job.error,
@@ -319,4 +362,4 @@ def _format_row(job: "Job") -> tuple[str, ...]:
     text = text if len(text) <= _TEXT_WIDTH else f"{text[: _TEXT_WIDTH - 3]}..."
     attempts = "-" if job.state == "done" else str(job.attempts)
     detail = f"on {job.worker}" if job.worker else job.error or ""
-    return str(message.position), job.state, attempts, message.handle, text, detail
+    return str(message.position), job.state, format_duration(_age_of(job)), attempts, message.handle, text, detail

@@ -52,6 +52,8 @@ class Update(_Tolerant):
 
     `replied` names the jobs of `done` for which the worker has stored a handler's return value, so that no other reply
     can pass for that result.
+
+    `workers` is the sender's list of workers, for `QueueOverview`. Workers ignore the field, so any value is valid.
     """
 
     type: Literal["update"] = "update"
@@ -67,6 +69,7 @@ class Update(_Tolerant):
     reject: tuple[Failure, ...] = ()
     skip: tuple[_Id, ...] = ()
     leave: bool = False
+    workers: object = None
 
 
 class Retry(_Tolerant):
@@ -130,7 +133,7 @@ class ClaimedJob:
 
 
 class Snapshot(_Tolerant):
-    """A checkpoint: the `QueueState` after the message at `through`."""
+    """A checkpoint: the `QueueState` after the message at `through`. `workers` is as in an `Update`."""
 
     type: Literal["checkpoint"] = "checkpoint"
     through: Place = (0, -1)
@@ -143,6 +146,7 @@ class Snapshot(_Tolerant):
     has_evicted: bool = False
     devices: tuple[str, ...] = ()
     erased: tuple[_Number, str] = (0, "")
+    workers: object = None
 
 
 class RequestClaim(_Tolerant):

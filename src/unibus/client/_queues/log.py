@@ -79,6 +79,8 @@ class QueueLog:
         self._room = room
 
     async def send(self, event: QueueEvent) -> Receipt:
+        if isinstance(event, Update | Snapshot):  # updates too, because retention can remove every checkpoint
+            event = event.model_copy(update={"workers": sorted(self.workers)})
         future = self.session.queue_outbox.enqueue(encode_event(self.name, event))
         try:
             return await future

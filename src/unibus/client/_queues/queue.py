@@ -315,7 +315,7 @@ class Queue:
                 retry a job that was rejected without an attempt.
         """
         stored = await self._load_stored()
-        state = _apply_requested_purges(deepcopy(stored))
+        state = apply_requested_purges(deepcopy(stored))
         only_from = self._log.restriction_of(self._context.user)
         for job in jobs:
             if (failed := state.failed.get(job.message.id) or state.evicted.get(job.message.id)) is None:
@@ -378,7 +378,7 @@ class Queue:
         return count
 
     async def _load(self) -> QueueState:
-        return _apply_requested_purges(await self._load_stored())
+        return apply_requested_purges(await self._load_stored())
 
     async def _load_stored(self) -> QueueState:
         if (state := await self._log.load()) is None:
@@ -386,7 +386,7 @@ class Queue:
         return state
 
 
-def _apply_requested_purges(state: QueueState) -> QueueState:
+def apply_requested_purges(state: QueueState) -> QueueState:
     for purge in list(state.requested_purges):  # the next worker will repeat them
         state.purge(purge)
     return state

@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -199,12 +199,37 @@ def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
         error = ada.run_error("queue", "submit", *queue, "hang", "--timeout", "0", status=124)
         ada.run_ok("send", room, "quiet")
         wait_for_summary(ada, room, "1 waiting, 1 running, 1 failed")
-        assert ada.run_json("queue", "list", room) == [
-            {"queue": "q", "workers": ["ada"], "waiting": 1, "running": 1, "failed": 1}
-        ]
+        (listed,) = ada.run_json("queue", "list", room)
+        counts = {"workers": ["ada"], "waiting": 1, "running": 1, "failed": 1}
+        assert listed == {"queue": "q", **counts, "rows": [counts | {"oldest_age": pytest.approx(0, abs=600)}]}
         assert ada.run_ok("queue", "purge", *queue) == "purged 1 job\n"
         assert ada.run_ok("queue", "cancel", *queue, error.split()[1]) == "cancelled 1 job\n"
         read_until(process, "sending SIGTERM")
+
+
+def test_list_needs_no_workers_and_shows_a_mistyped_queue(
+    ada: CliUser, add_user: Callable[[str], CliUser], room: str
+) -> None:
+    bob = add_user("bob")
+    ada.run_ok("room", "add", room, "bob")
+    with worker(ada, room) as process:
+        read_until(process, "working on queue")
+    bob.run_ok("queue", "submit", room, "--queue=q", "--no-wait", "hello")
+    job_id = bob.run_ok("queue", "submit", room, "--queue=qq", "--no-wait", "lost").strip()
+
+    header, served, mistyped = (line.split() for line in bob.run_ok("queue", "list", room).splitlines())
+    assert header == ["QUEUE", "WORKERS", "WAITING", "RUNNING", "FAILED", "OLDEST"]
+    assert (served[:5], served[-1]) == (["q", "ada", "1", "0", "0"], "s")
+    assert mistyped[:5] == ["qq", "(none)", "1", "0", "0"]
+    assert [queue["waiting"] for queue in bob.run_json("queue", "list", room)] == [None, None]
+    assert [queue["waiting"] for queue in bob.run_json("queue", "list", room, "--worker=ada")] == [1, None]
+    assert "not a user" in bob.run_error("queue", "list", room, "--worker=nobody")
+
+    (job,) = bob.run_json("queue", "show", room, "--queue=qq")
+    assert (job["job_id"], job["state"], job["age"] > 0) == (job_id, "waiting", True)
+    assert bob.run_ok("queue", "cancel", room, "--queue=qq", job_id) == "cancelled 1 job\n"
+    assert "start a worker first" in bob.run_error("queue", "show", room, "--queue=qq")
+    assert "qq" not in bob.run_ok("queue", "list", room)
 
 
 def test_retry_and_cancel_take_a_job_id(ada: CliUser, room: str) -> None:

@@ -1,0 +1,72 @@
+"""Remembers where a room's jobs are and when they arrived, without their payloads. No I/O."""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence, Set
+from operator import attrgetter
+from typing import NamedTuple
+
+from unibus.client._queues.events import Place
+from unibus.client.messages import Message, Position, frame_of, submitted_to
+from unibus.model.names import HANDLE
+
+# Besides one group for each queue's submitted jobs. No queue can have these names.
+EVERY_QUEUE = "*"
+REPLIES = "*replies"
+
+_position = attrgetter("position")
+
+
+class IndexedJob(NamedTuple):
+    """A message that may be a job. `stored_at` is in Unix seconds by the node's clock, so no member can choose it."""
+
+    position: Position
+    frame_id: str
+    sender_id: str
+    stored_at: float
+
+    @property
+    def id(self) -> str:
+        return f"{self.frame_id}-{self.position.offset}"
+
+
+class JobIndex:
+    """The messages of a room in order, grouped by the queue that they were submitted to."""
+
+    def __init__(self) -> None:
+        self.groups = defaultdict[str, list[IndexedJob]](list)
+
+    def add(self, message: Message) -> None:
+        """Add the room's next message."""
+        group = submitted_to(message)
+        if group is None:
+            group = EVERY_QUEUE if message.reply_to is None else REPLIES
+        elif not HANDLE.fullmatch(group):
+            return
+        frame = frame_of(message)
+        stored_at = frame.checkpoint.stored_at / 1_000_000
+        self.groups[group].append(IndexedJob(message.position, frame.id, message.sender_id, stored_at))
+
+    def list_after(self, group: str, place: Place) -> Sequence[IndexedJob]:
+        jobs = self.groups.get(group, [])
+        return jobs[bisect_right(jobs, place, key=_position) :]
+
+    def find(self, queue: str, place: Place) -> IndexedJob | None:
+        """Return the message at `place`, unless it is gone or was submitted to another queue."""
+        for group in (queue, EVERY_QUEUE, REPLIES):
+            jobs = self.groups.get(group, [])
+            index = bisect_right(jobs, place, key=_position)
+            if index and jobs[index - 1].position == place:
+                return jobs[index - 1]
+        return None
+
+    def remove(self, is_gone: Callable[[IndexedJob], bool]) -> None:
+        for jobs in self.groups.values():
+            jobs[:] = [job for job in jobs if not is_gone(job)]
+
+    def prune(self, cursors: Mapping[str, Place], keep: Set[Place]) -> None:
+        """Forget each group's jobs up to its cursor, except those in `keep`."""
+        for group in cursors.keys() & self.groups.keys():
+            jobs = self.groups[group]
+            end = bisect_right(jobs, cursors[group], key=_position)
+            jobs[:end] = [job for job in jobs[:end] if job.position in keep]

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
         shareable_url,
         watch_logs,
     )
-    from unibus.client.messages import END_OF_FRAME, StartPosition, closing_of
+    from unibus.client.messages import END_OF_FRAME, SUBMITTED_HEADER, StartPosition, closing_of, submitted_to
     from unibus.client.room import (
         check_deletable,
         follow_messages,
@@ -78,7 +78,7 @@ else:
             "unibus.client.client": (
                 "connect_early is_link_slow recovery_sealing_key reuse_logs shareable_url watch_logs"
             ),
-            "unibus.client.messages": "END_OF_FRAME StartPosition closing_of",
+            "unibus.client.messages": "END_OF_FRAME SUBMITTED_HEADER StartPosition closing_of submitted_to",
             "unibus.client.room": (
                 "check_deletable follow_messages ignore_requests is_deleted joined_at open_queue_overview "
                 "sync_before_cursor verify_room_key"

@@ -38,7 +38,7 @@ async def read_rows(overview: QueueOverview) -> dict[str, tuple[int, ...]]:
     """Return the numbers of waiting, running and failed jobs, by the queue's name and workers."""
     await overview.refresh()
     summaries, _ = overview.summarize()
-    return {" ".join([summary.queue, *summary.workers]): tuple(summary.counts.values()) for summary in summaries}
+    return {summary.key: tuple(summary.counts.values()) for summary in summaries}
 
 
 async def expect_rows(room: Room, overview: QueueOverview, expected: dict[str, tuple[int, ...]]) -> None:

@@ -12,7 +12,7 @@ import click
 import unibus
 from unibus import _facade
 from unibus._util.text import format_duration, shorten
-from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import (
     examples,
     format_table,
@@ -56,7 +56,7 @@ def queue_options(function: F) -> F:
 
 @click.group("queue")
 def command() -> None:
-    """Submit, list, retry and cancel jobs. `unibus work` runs them."""
+    """Submit, list, watch, retry and cancel jobs. `unibus work` runs them."""
 
 
 @command.command(
@@ -170,6 +170,40 @@ def _format_queue(summary: "QueueSummary") -> tuple[str, ...]:
         workers += " (removed)"
     age = "-" if summary.age is None else format_duration(summary.age)
     return summary.queue, workers, *map(str, summary.counts.values()), age
+
+
+@command.command(
+    epilog=examples(
+        "unibus queue watch jobs --alerts alerts", "unibus queue watch builds --alerts alerts --queue ci --late 2h"
+    )
+)
+@click.argument("room")
+@click.option("--alerts", required=True, metavar="ROOM", help="The room for the alerts. It must be another room.")
+@click.option("--queue", "queues", multiple=True, metavar="NAME", help="Watch only this queue. Repeatable.")
+@click.option("--late", metavar="DURATION", help="The age at which an unfinished job is late.  [default: 15m]")
+@pass_cli
+def watch(cli: CliContext, room: str, alerts: str, queues: tuple[str, ...], late: str | None) -> None:
+    """Page when jobs in ROOM fail or are late.
+
+    Keeps one alert open while jobs have failed, and an urgent one while a job is late. Dead workers, a hung handler, a
+    backlog and a mistyped queue all make jobs late. The alerts quote no job's payload or error.
+
+    The command runs until it is stopped, and waits while the bus is unreachable. It pings a check in the alerts' room,
+    so its own death pages too.
+    """
+    from unibus.apps.queue_watch import QueueWatcher
+    from unibus.cli.users.invite import parse_duration
+
+    seconds = _facade.DEFAULT_LATE if late is None else parse_duration(late)
+
+    async def watch_queues() -> None:
+        async with cli.connect(bot=True) as client:
+            watched = await client.room(room)
+            watcher = QueueWatcher(client.id, watched, await client.room(alerts), queues=queues, late=seconds)
+            print_note(f"watching the queues of {room}, with alerts in {alerts}")
+            await watcher.run()
+
+    run(unibus.retry_outages(watch_queues))
 
 
 @command.command(

@@ -61,6 +61,11 @@ class QueueSummary:
     is_abandoned: bool = False
 
     @property
+    def key(self) -> str:
+        """Identifies the row. It includes the workers, so that a forged row cannot pass for the real one."""
+        return " ".join([self.queue, *self.workers])
+
+    @property
     def counts(self) -> dict[str, int]:
         """The number of jobs in each state, apart from "done"."""
         running = sum(1 for job in self.active if job.worker and job.wait)  # a revoked device's lease has no length

@@ -232,6 +232,14 @@ def test_list_needs_no_workers_and_shows_a_mistyped_queue(
     assert "qq" not in bob.run_ok("queue", "list", room)
 
 
+def test_watch_refuses_bad_options(ada: CliUser, room: str) -> None:
+    watch = ("queue", "watch", room)
+    assert "would be a job" in ada.run_error(*watch, f"--alerts={room}")
+    ada.run_ok("room", "create", f"{room}-alerts")
+    assert "invalid queue name" in ada.run_error(*watch, f"--alerts={room}-alerts", "--queue=A B")
+    assert "invalid duration" in ada.run_error(*watch, f"--alerts={room}-alerts", "--late=soon")
+
+
 def test_retry_and_cancel_take_a_job_id(ada: CliUser, room: str) -> None:
     queue = (room, "--queue", "q")
     (ada.home / "fixed").unlink(missing_ok=True)  # the tests share this directory

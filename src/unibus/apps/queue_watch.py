@@ -1,0 +1,181 @@
+"""`unibus queue watch`: keeps one alert open while a room has failed jobs, and another while its jobs are late.
+
+The alerts quote no payload and no error, because their room can have other members, and a server may read it.
+"""
+
+import asyncio
+import hashlib
+import math
+import re
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+
+from unibus import Alert, Room, retry_outages
+from unibus._facade import MAX_QUEUES, QueueSummary, open_queue_overview
+from unibus._util.text import shorten
+from unibus._util.times import UNIX_EPOCH
+from unibus.errors import ForbiddenError, InvalidInputError
+from unibus.model.alerts import QUIET, URGENT
+from unibus.model.paging import check_period, format_period
+
+# In seconds.
+POLL_INTERVAL = 10.0
+CONFIRM_TIME = 20.0  # for which a queue must stay late, so that its workers can return after an outage
+REPEAT_INTERVAL = 3600.0  # an open alert is repeated, so that it outlasts its room's retention
+MIN_CHECK_PERIOD = 60
+MAX_CHECK_PERIOD = 900
+
+PINGS_PER_PERIOD = 3
+MAX_LINES = 20
+_MAX_WORKERS_CHARS = 60
+_VARIABLE_WORD = re.compile(r"[\w-]*\d[\w-]*")
+
+
+@dataclass(slots=True)
+class Problems:
+    """The content of one alert. Only a new entry in `parts` pages again after an acknowledgement."""
+
+    lines: list[str] = field(default_factory=list)
+    parts: set[str] = field(default_factory=set)
+    advice: str = ""
+
+
+def _describe(summary: QueueSummary, counts: str) -> str:
+    workers = shorten(", ".join(summary.workers), _MAX_WORKERS_CHARS)
+    return f"{summary.queue}: {counts} ({f'workers: {workers}' if workers else 'no worker: is the name mistyped?'})"
+
+
+def find_failed(summaries: Sequence[QueueSummary]) -> Problems:
+    """List the queues with failed jobs. Errors that differ only in words with digits, such as ids, are of one kind."""
+    problems = Problems(advice="Retry or dismiss them in the room's Jobs view, or with `unibus queue`.")
+    for summary in summaries:
+        if summary.failed:
+            problems.lines.append(_describe(summary, f"{len(summary.failed):,} failed"))
+            errors = {shorten(job.error, 200) for job in summary.failed}
+            problems.parts.update(f"{summary.key}: {_VARIABLE_WORD.sub('#', error)}" for error in errors)
+    return problems
+
+
+def describe_late(late: Sequence[QueueSummary], omitted: set[str], limit: int) -> Problems:
+    """List the queues that are late, and the users whose queues are too many to watch."""
+    problems = Problems(
+        advice=f"A job has been unfinished for over {format_period(limit)}. If a worker's user was replaced, remove "
+        "that user from the room. If the queue was retired too, then run `unibus queue purge` as a room owner."
+    )
+    for summary in late:
+        counts = summary.counts
+        problems.lines.append(_describe(summary, f"{counts['waiting']:,} waiting, {counts['running']:,} running"))
+        problems.parts.add(summary.key)
+    for handle in sorted(omitted):
+        problems.lines.append(f"Only {MAX_QUEUES} queues of {handle} are watched: choose queues with --queue.")
+        problems.parts.add(f"*{handle}")
+    return problems
+
+
+class AlertSeries:
+    """Keeps one series of alerts in step with its problems. `firing` has the series' title, priority and id."""
+
+    def __init__(self, room: Room, firing: Alert) -> None:
+        self._room = room
+        self._firing = firing
+        self._announced: Problems | None = None
+        self._announced_at = 0.0
+
+    async def update(self, problems: Problems, *, with_counts: bool) -> None:
+        """Send an alert if the parts have changed. With `with_counts`, also send one if only its text has changed."""
+        announced = self._announced
+        is_due = bool(problems.parts) and time.monotonic() > self._announced_at + REPEAT_INTERVAL
+        if announced is None or is_due or problems.parts != announced.parts or (with_counts and problems != announced):
+            await self._room.send(self._build_alert(problems))
+            self._announced = problems
+            self._announced_at = time.monotonic()
+
+    def _build_alert(self, problems: Problems) -> Alert:
+        if not problems.parts:
+            return replace(self._firing, text="No queue has such jobs.", priority=QUIET, status="resolved")
+        lines = problems.lines[:MAX_LINES]
+        if len(problems.lines) > MAX_LINES:
+            lines.append(f"and {len(problems.lines) - MAX_LINES:,} more")
+        parts = [(part, UNIX_EPOCH) for part in problems.parts]  # with a fixed time, a restart changes no part
+        if self._announced is not None and problems.parts - self._announced.parts:
+            # Readers compare over 100 parts only by their number and latest time, so a recovery could hide a new part.
+            parts.append(("a further problem", datetime.now(UTC)))
+        return replace(self._firing, text="\n".join([*lines, "", problems.advice]), parts=parts)
+
+
+class QueueWatcher:
+    """Watches the queues of `room`, and sends its alerts and pings to `alerts`.
+
+    Args:
+        bus_id: The bus of `room`.
+        room: The room whose queues are watched.
+        alerts: The room for the alerts.
+        queues: The queues to watch. By default, all.
+        late: The seconds after which an unfinished job is late.
+
+    Raises:
+        InvalidInputError: A queue's name is invalid, `alerts` is the watched room, or its retention is too short.
+        ForbiddenError: This identity cannot write in `alerts`.
+    """
+
+    def __init__(self, bus_id: str, room: Room, alerts: Room, *, queues: Sequence[str], late: int) -> None:
+        period = min(max(late, MIN_CHECK_PERIOD), MAX_CHECK_PERIOD)
+        if alerts.id == room.id:
+            raise InvalidInputError(f"each alert in {room.name} would be a job: choose another room for --alerts")
+        if not alerts.writable:
+            raise ForbiddenError(f"cannot send alerts to {alerts.name}: you are only a reader, or it is archived")
+        check_period(period, alerts.retention.max_age)
+        self._room = room
+        self._alerts = alerts
+        self._late = late
+        self._overview = open_queue_overview(room, queues=queues)
+        self._late_since: dict[str, float] = {}  # by row, on the monotonic clock
+
+        # Two watchers must neither resolve each other's alerts, nor hide each other's death.
+        digest = hashlib.sha256(" ".join([bus_id, room.id, *sorted(set(queues))]).encode()).hexdigest()
+        series = f"queue-watch-{room.name}-{digest[:12]}"
+        failed = Alert("", title=f"Jobs have failed in {room.name}", sequence_id=f"{series}-failed", status="firing")
+        overdue = replace(failed, title=f"Jobs are late in {room.name}", sequence_id=f"{series}-late", priority=URGENT)
+        self._failed_series = AlertSeries(alerts, failed)
+        self._late_series = AlertSeries(alerts, overdue)
+        self._ping = Alert(f"Watching the queues of {room.name}.", sequence_id=series, status="resolved", expect=period)
+        self._ping_interval = period / PINGS_PER_PERIOD
+        self._pinged_at = -math.inf
+        self._first_read_at = math.inf
+
+    async def run(self) -> None:
+        """Poll until cancelled, and wait out any outage."""
+        while True:
+            await retry_outages(self._poll)
+            await asyncio.sleep(POLL_INTERVAL)
+
+    async def _poll(self) -> None:
+        # 1. Read the room, and report failed jobs at once.
+        started_at = time.monotonic()
+        is_ping_due = started_at >= self._pinged_at + self._ping_interval
+        await self._overview.refresh()
+        read_at = time.monotonic()
+        summaries, omitted = self._overview.summarize()
+        await self._failed_series.update(find_failed(summaries), with_counts=is_ping_due)
+
+        # 2. Report the queues that have stayed late. Until one could have, leave an earlier process's alert as it is.
+        limit = self._find_limit()
+        late = {summary.key: summary for summary in summaries if (summary.age or 0) > limit}
+        self._late_since = {name: self._late_since.get(name, read_at) for name in late}
+        self._first_read_at = min(self._first_read_at, read_at)
+        if started_at < self._first_read_at + CONFIRM_TIME:
+            return
+        confirmed = [late[name] for name, since in self._late_since.items() if started_at >= since + CONFIRM_TIME]
+        await self._late_series.update(describe_late(confirmed, omitted, limit), with_counts=is_ping_due)
+
+        # 3. Ping last, so that a watcher that cannot read or report becomes overdue.
+        if is_ping_due:
+            await self._alerts.send(self._ping)
+            self._pinged_at = started_at
+
+    def _find_limit(self) -> int:
+        """Return the age at which a job is late. A job must become late before retention removes it."""
+        max_age = self._room.retention.max_age
+        return min(self._late, max_age // 2) if max_age else self._late

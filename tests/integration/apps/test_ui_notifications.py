@@ -6,7 +6,7 @@ import secrets
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -19,6 +19,7 @@ from jeepney import DBusAddress, HeaderFields, MessageType, message_bus, new_met
 from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
+from tests.integration.programs.test_queue import working
 from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
 from tests.support.polling import eventually
@@ -649,6 +650,48 @@ async def test_reports_stay_quiet_across_restarts_and_bury_no_text(team: Team) -
         await settle(session, team.bob)
         await send(session, team.bob, '{"cpu": 9}')
         assert take(session.local_outlet) == []
+
+
+@pytest.mark.parametrize("count", [12, 150])
+async def test_a_burst_of_reports_notifies_once(team: Team, count: int) -> None:
+    async with run_session(team) as session:
+        await send(session, team.bob, *['{"failed": true}'] * count)
+        assert len(take(session.local_outlet)) == 1
+    async with run_session(team) as session:
+        await settle(session, team.bob)
+        assert take(session.local_outlet) == []
+
+
+async def test_a_stream_of_reports_is_muted_after_its_burst(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.apps.pager.rooms.reports.BURST_TIME", timedelta(0))
+    async with run_session(team) as session:
+        await send(session, team.bob, '{"cpu": 9}')
+        await send(session, team.bob, *['{"cpu": 9}'] * 12)
+        assert take(session.local_outlet) == []
+
+
+async def test_submitted_jobs_and_their_results_notify_nobody(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer(job: Message) -> str | Alert:
+        if job.text == "report progress":
+            await job.reply("half done")
+        return Alert("on fire", title="Oven") if job.text == "bake" else "done"
+
+    async def take_after(sent: Awaitable[object]) -> str:
+        await sent
+        await settle(session, team.bob)
+        return str(take(session.local_outlet))
+
+    async with run_session(team) as session, working(team.bob.queue("q"), answer):
+        own = session.feeds[team.bob.id].room.queue("q", workers=["bob"])
+        others = team.ada.queue("q", workers=["bob"])
+        for queue, text in ((own, "mine"), (others, "theirs"), (others, "report progress")):
+            assert await take_after(queue.submit(text)) == "[]"
+        monkeypatch.setattr("unibus.apps.pager.rooms.jobs.MAX_REMEMBERED", 0)  # as after a restart
+        assert await take_after(others.submit("forgotten")) == "[]"
+        assert "Oven" in await take_after(others.submit("bake"))
+        assert "look" in await take_after(others.submit(f"@{team.handle} look"))
+        await team.ada.send("an ordinary message")
+        assert "bob: done" in await take_after(others.submit("behind it"))
 
 
 async def test_a_backlog_delays_no_recent_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:

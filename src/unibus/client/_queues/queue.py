@@ -24,7 +24,17 @@ from unibus.client._queues.worker import JobSteps, Limits, Worker
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client._signals.requests import Request
-from unibus.client.messages import Message, MessageRoom, Payload, SendOptions, StartPosition, is_for_queue, parse_start
+from unibus.client.messages import (
+    SUBMITTED_HEADER,
+    Message,
+    MessageRoom,
+    Payload,
+    SendOptions,
+    StartPosition,
+    is_for_queue,
+    parse_start,
+    submitted_to,
+)
 from unibus.client.outages import retry_outages
 from unibus.errors import BusRestoredError, ForbiddenError, InvalidInputError, JobError
 from unibus.model.names import HANDLE
@@ -155,9 +165,12 @@ class Queue:
 
     async def _reply(self, job: Message, reply: Payload) -> None:
         key = secrets.token_urlsafe(12)  # a reply that was not acknowledged may still have been stored
+        headers = {QUEUE_HEADER: self.name}
+        if submitted_to(job) is not None:
+            headers[SUBMITTED_HEADER] = "true"
         try:
             await self._log.session.outbox.wait_writable()
-            await retry_outages(lambda: self._replies.send(key, reply, reply_to=job, headers={QUEUE_HEADER: self.name}))
+            await retry_outages(lambda: self._replies.send(key, reply, reply_to=job, headers=headers))
         except InvalidInputError as error:
             raise JobError(f"it ran, but its reply cannot be sent: {error.message}", retry=False) from error
         finally:

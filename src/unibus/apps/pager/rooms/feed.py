@@ -18,7 +18,7 @@ from typing import Protocol
 
 from unibus import Blob, Client, Message, Position, RejectedFrame, Room, UnibusError
 from unibus._errors import BrokerUnavailableError, SealedKeyInvalidError, UnreachableError
-from unibus._facade import fetch_messages, follow_messages, verify_room_key
+from unibus._facade import fetch_messages, follow_messages, stored_at, verify_room_key
 from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_first
 from unibus.apps.pager.changes import Changes
 from unibus.apps.pager.preferences.file import Preferences
@@ -277,6 +277,8 @@ class RoomFeed:
         self._preferences.rewind(self.room.id, end)
         create_state = partial(RoomState, self._client, self.room, self._preferences, self._max_bytes, self.last)
         self._replace_state(create_state())
+        if self._recent and not self.is_recent(START):
+            self.state.report_rate.quiet_since = stored_at(self._recent[0])
         for message in self._recent:
             self.state.add(message)
         self._loader = asyncio.create_task(self._load_state(create_state), name=f"load {self.room.id}")

@@ -8,7 +8,7 @@ from unibus.apps._rendering.mentions import is_mentioned
 from unibus.apps._sources.checks import OWN_CHECK, RECOVERY_OUTCOME, check_name
 from unibus.model.alerts import DEFAULT_PRIORITY, URGENT, read_priority
 
-Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved", "report"]
+Kind = Literal["urgent", "mention", "high", "normal", "low", "resolved", "report", "job"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 IMPORTANT: tuple[Kind, ...] = ("urgent", "mention")
 

@@ -15,6 +15,7 @@ from unibus import AlertState, Client, Message, OpenItems, Position, QuestionSta
 from unibus.apps._json_file import hash_secret
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
+from unibus.apps.pager.rooms.jobs import SubmittedJobs
 from unibus.apps.pager.rooms.kinds import IMPORTANT, KINDS, Kind, asks_user, classify, is_incoming, mentions_user
 from unibus.apps.pager.rooms.reports import ReportRate
 from unibus.apps.pager.rooms.unread import Entry, UnreadMessages
@@ -83,8 +84,8 @@ class RoomState:
         preferences: The user's read marks, and the cache in which this state is saved.
         max_bytes: The limit for the unread messages of each kind.
         history_end: The room's last message when this launch began to follow it.
-        stand_in: The state that serves while this one reads the room's backlog. They share their items, and their
-            count of reports. Without it, this is the stand-in, which gets only the recent messages.
+        stand_in: The state that serves while this one reads the room's backlog. They share their items, their
+            count of reports and the submitted jobs. Without it, this is the stand-in, which gets only recent messages.
 
     Attributes:
         position: That of the last message that was applied.
@@ -111,6 +112,7 @@ class RoomState:
         self.holds_series = stand_in is None
         self.inherited_ids: frozenset[str] = stand_in.inherited_ids if stand_in else frozenset()
         self.report_rate: ReportRate = stand_in.report_rate if stand_in else ReportRate()
+        self.submitted_jobs: SubmittedJobs = stand_in.submitted_jobs if stand_in else SubmittedJobs()
         self.position = START
         self._client = client
         self._room = room
@@ -143,11 +145,13 @@ class RoomState:
             if self._has_closed(message):
                 self._unread.add("resolved", Entry(message))
             return
+        self.submitted_jobs.add(message)
         if not is_incoming(message, self._user):
             self._preferences.cache.remember_typed(message)
             return
-        mentioned = self._is_mentioned(message)
-        kind = classify(message, mentioned=mentioned)
+        is_quiet_job = self.submitted_jobs.is_quiet(message, self._handle)
+        mentioned = not is_quiet_job and self._is_mentioned(message)
+        kind: Kind = "job" if is_quiet_job else classify(message, mentioned=mentioned)
         if kind == "report":
             self.report_rate.add(message)
         if self._is_news(message, mentioned=mentioned):

@@ -12,7 +12,7 @@ from unibus.apps.pager.rules.reminders import Trigger, plan_acknowledged, plan_q
 from unibus.model.alerts import URGENT, read_priority
 
 NOTIFIED_KINDS: dict[NotificationLevel, tuple[Kind, ...]] = {
-    "all": KINDS,
+    "all": tuple(kind for kind in KINDS if kind != "job"),
     "mentions": (*IMPORTANT, "resolved"),
     "backup": (*IMPORTANT, "resolved"),
     "none": (),

@@ -36,6 +36,7 @@ FROM_TESTS = {
     "test_browser.py::test_every_screen": ["chat", "room-details-dark"],
     "test_browser.py::test_cluster_view_shows_a_killed_node": ["cluster"],
     "test_devices.py::test_link_and_revoke[one node]": ["devices"],
+    "test_jobs.py::test_jobs_view": ["jobs"],
     "test_latest.py::test_demo_opens_its_fleet_on_the_latest_view": ["latest"],
 }
 COMPUTER: ViewportSize = {"width": 1000, "height": 760}

@@ -43,6 +43,14 @@ async def test_demo_shows_a_question_an_alert_and_a_fleet(tmp_path: Path) -> Non
 
         await eventually(all_machines_have_reported)
 
+        [orders] = (room for room in state["rooms"] if room["name"] == "orders")
+
+        async def one_job_has_failed() -> bool:
+            jobs = (await call(page, f"rooms/{orders['id']}/jobs"))["jobs"]
+            return [job["state"] for job in jobs] == ["failed", "running", "waiting"]
+
+        await eventually(one_job_has_failed)
+
     demo.terminate()
     assert newcomer.finish(demo).status == 0
     assert all_exited(tmp_path)

@@ -347,6 +347,7 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
     from unibus.apps._web import wait_for_stop
     from unibus.apps.ui.demo import SOURCES_ROOM, add_sample_sources, ask_sample_question, sample_bus
     from unibus.apps.ui.demo_fleet import start_sample_fleet
+    from unibus.apps.ui.demo_jobs import start_sample_jobs
     from unibus.apps.ui.server import serve_ui
     from unibus.apps.ui.session.account import Account
     from unibus.cli.demo import run_daemon
@@ -360,6 +361,7 @@ async def _serve_demo(cli: CliContext, port: int | None, *, browser: bool) -> No
         stack.push_async_callback(tasks.close)
         tasks.spawn(ask_sample_question(profile), "the sample question")
         fleet_id = await start_sample_fleet(profile, tasks)
+        await start_sample_jobs(profile, tasks)
         gateway, secret = await add_sample_sources(profile)
         await _start_demo_gateway(gateway, stack)
         link = await stack.enter_async_context(serve_ui(Account(profile), port or 0))

@@ -14,6 +14,7 @@ from unibus.apps.pager.rooms.feed import PAGE_SIZE, RECENT_BYTES, SEARCH_PAGE_SI
 from unibus.apps.pager.rooms.kinds import is_incoming
 from unibus.apps.pager.rooms.state import Summary
 from unibus.apps.ui.session.cards import CardStates
+from unibus.apps.ui.session.jobs import RoomQueues
 from unibus.apps.ui.session.latest import LatestMessages
 from unibus.apps.ui.session.trust import Warnings
 from unibus.apps.ui.views.local_keys import LocalKeys
@@ -40,6 +41,7 @@ class RoomTimeline(RoomFeed):
         super().__init__(client, room, preferences, warnings, changes, max_bytes)
         self.cards = self._create_cards()
         self.latest = LatestMessages(room, self._report)
+        self.queues = RoomQueues(room)
         self._room_changes: list[RoomChange] = []
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
         self._deleted: list[DeletionView] = []  # since `_timeline` changed; pages remove these messages
@@ -50,6 +52,7 @@ class RoomTimeline(RoomFeed):
         """Stop reading and sending."""
         await super().close()
         await self.latest.close()
+        await self.queues.close()
 
     def on_deleted(self, event: Event) -> None:
         """Remove a deleted message here and from open pages."""

@@ -1,11 +1,11 @@
-// The top of a room's screen, in both of its views.
+// The top of a room's screen, in each of its views.
 import { Header, html } from "../common/components.js";
 import { plural } from "../common/format.js";
 import { hasHosts, hostNames, listHosts } from "../common/hosts.js";
 import { LevelButton } from "../notifications/settings.js";
 import { RoomSnoozes } from "../notifications/snoozes.js";
 
-const VIEWS = ["Chat", "Latest"];
+const VIEWS = ["Chat", "Latest", "Jobs"];
 
 const Subtitle = ({ room, topic }) =>
   html`${plural(room.members, "member")}${!hasHosts(room) && " · End-to-end encrypted"}${topic && html` · Topic: <bdi>${topic}</bdi>`}`;
@@ -20,7 +20,7 @@ const ViewSwitch = ({ view, onView }) => html`
     ${VIEWS.map((name) => html`<button aria-pressed=${name === view} onClick=${() => onView(name)}>${name}</button>`)}
   </div>`;
 
-/** Focus the button of the current view. A narrow window shows only the other button. */
+/** Focus the button of the current view. A narrow window shows only the other buttons. */
 export function focusViewSwitch() {
   const buttons = [.../** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll(".view-switch button"))];
   const visible = buttons.filter((button) => button.offsetParent);

@@ -1,10 +1,13 @@
-// A room's screen, which shows its chat or its Latest view. The browser remembers the choice for each room.
+// A room's screen, which shows its chat, its Latest view or its jobs. The browser remembers the choice for each room.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Chat } from "../chat/chat.js";
 import { post, useResource } from "../common/api.js";
 import { html, useFocused } from "../common/components.js";
+import { Jobs } from "../jobs/jobs.js";
 import { Latest } from "../latest/latest.js";
 import { focusViewSwitch } from "./header.js";
+
+const VIEWS = { Chat, Latest, Jobs };
 
 export const rememberView = (roomId, view) => localStorage.setItem(`view ${roomId}`, view);
 
@@ -31,7 +34,7 @@ export function RoomScreen({ state, room, target }) {
     hasSwitched.current = chosen !== view;
     setView(chosen);
   }
-  const hasLatest = Boolean(room.role) && !room.direct;
-  const View = hasLatest && view === "Latest" && !target ? Latest : Chat;
-  return html`<${View} state=${state} room=${room} target=${target} topic=${topic} onView=${hasLatest && onView} />`;
+  const hasViews = Boolean(room.role) && !room.direct;
+  const View = (hasViews && !target && VIEWS[view]) || Chat;
+  return html`<${View} state=${state} room=${room} target=${target} topic=${topic} onView=${hasViews && onView} />`;
 }

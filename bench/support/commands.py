@@ -6,10 +6,11 @@ import sys
 import sysconfig
 import time
 from asyncio.subprocess import DEVNULL, PIPE
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from bench.harness import Sample
-from bench.support.processes import make_directory
+from bench.support.processes import make_directory, run_process
 from unibus import UnibusError
 from unibus._util.files import write_new
 from unibus.crypto.identity import IdentityKeys
@@ -54,6 +55,11 @@ class CommandLine:
 
     async def time(self, *arguments: str, lines: int) -> Sample:
         return await time_python(self._directory, *self._prefix, *arguments, lines=lines)
+
+    def running(self, *arguments: str) -> AbstractAsyncContextManager[asyncio.subprocess.Process]:
+        """Run a command until the context exits."""
+        command = (sys.executable, *self._prefix, *arguments)
+        return run_process(command, self._directory / "command.log", env={"HOME": str(self._directory)})
 
     async def measure(self, *arguments: str, stdin: Path) -> tuple[str, float, int]:
         """Run a command that reads a file, and return its output, its seconds and its peak memory in bytes."""

@@ -102,12 +102,11 @@ async def test_each_cause_of_late_jobs_pages_and_a_restart_does_not(site: Watche
 
 @pytest.mark.slow
 async def test_a_deploy_an_outage_and_a_sleeping_laptop_stay_quiet(site: WatchedQueues) -> None:
-    late = 45
+    late = 90  # seconds; this is the period of the check too, which must outlast the outage
     worker = await site.start_worker("q", "--shutdown-timeout=0")
     laptop = await site.start_worker("laptop")
     laptop.send_signal(signal.SIGSTOP)
-    site.start_watcher(late=300)  # the outage must not make its check overdue
-    site.start_watcher("--queue=laptop", "--queue=q", late=late)
+    site.start_watcher(late=late)
     await site.wait_for_ping()
 
     await site.submit("sleep 5", "behind")

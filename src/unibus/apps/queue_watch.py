@@ -49,7 +49,7 @@ def _describe(summary: QueueSummary, counts: str) -> str:
 
 def find_failed(summaries: Sequence[QueueSummary]) -> Problems:
     """List the queues with failed jobs. Errors that differ only in words with digits, such as ids, are of one kind."""
-    problems = Problems(advice="Retry or dismiss them in the room's Jobs view, or with `unibus queue`.")
+    problems = Problems(advice="Retry or dismiss them in the room's Jobs view, or on the command line.")
     for summary in summaries:
         if summary.failed:
             problems.lines.append(_describe(summary, f"{len(summary.failed):,} failed"))

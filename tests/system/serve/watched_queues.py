@@ -97,7 +97,8 @@ class WatchedQueues:
         async def find() -> AlertState | None:
             return next((state for state in await self.list_open() if text in state.message.text), None)
 
-        return await self.wait(find, f"an alert with {text!r}")
+        alert: AlertState = await self.wait(find, f"an alert with {text!r}")
+        return alert
 
     async def wait_until_resolved(self) -> None:
         async def is_resolved() -> bool:

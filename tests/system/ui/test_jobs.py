@@ -91,8 +91,8 @@ async def test_jobs_view(
         await stack.enter_async_context(working(hostile.queue(LONG), pack, attempts=1, since="now"))
         await hostile.queue(LONG).enqueue(HOSTILE)
         await hostile.queue(LONG).enqueue("piano")
-        for index, member in enumerate(rooms):
-            await asyncio.gather(*(member.queue(f"web-{index}-{n}").enqueue("job") for n in range(101)))
+        for index, sender in enumerate(rooms):
+            await asyncio.gather(*(sender.queue(f"web-{index}-{n}").enqueue("job") for n in range(101)))
         await press(page, LONG)
         await see(page, "<img src=x")
         await see(page, "Not all queues of builder, shop")

@@ -97,7 +97,7 @@ async def _cancel_job(call: Call, params: _JobChoice) -> None:
     overview, summary, queue = await _open_queue(call, params.queue)
     job = await _find_listed(overview, summary, params.job)
     if not _may_cancel(call, job):
-        raise ForbiddenError("you cannot cancel this job here: use `unibus queue cancel`")
+        raise ForbiddenError("this job runs in every queue, or you may not delete it from this browser")
     await queue.cancel(job)
 
 

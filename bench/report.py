@@ -2,6 +2,7 @@
 
 import math
 import operator
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +14,8 @@ from bench.harness import Metric, Result
 
 START, END = "<!-- results:start -->", "<!-- results:end -->"
 CHART = "plots/benchmarks.svg"
+GROWTH_CHART = "plots/growth.svg"
+GROWTH_ROW = 34
 RATIO_TOLERANCE = 0.03
 """The tables also show the ratio of the two medians if it differs from the median ratio by more than this fraction."""
 _COMPARISONS: dict[str, Callable[[float, float], bool]] = {
@@ -141,6 +144,28 @@ def draw_chart(reports: Reports, path: Path) -> None:
     figure.savefig(path, metadata={"Date": None})
 
 
+def draw_growth(report: RowReport, path: Path) -> None:
+    """Plot each cost of `GROWTH_ROW` over the number of machines, with a line for each rate of reports."""
+    from matplotlib.figure import Figure
+
+    panels: dict[str, dict[str, list[tuple[int, float]]]] = {}
+    compared = {result.metric for result in report.results if result.ratio}
+    for result in report.results:
+        if result.metric in compared:
+            fleet, rate, cost = re.split(", |: ", result.metric.name)
+            machines = int((result.variant if result.ratio else fleet).split()[0].replace(",", ""))
+            lines = panels.setdefault(f"{cost}, {result.metric.unit}", {})
+            lines.setdefault(f"a report {rate}", []).append((machines, result.value.median))
+    figure = Figure(figsize=(9, 5.5), layout="constrained")
+    for axes, (title, lines) in zip(figure.subplots(2, 3).flat, panels.items(), strict=True):
+        for label, points in lines.items():
+            axes.plot(*zip(*sorted(points), strict=True), marker="o", label=label)
+        axes.set(title=title, xlabel="machines", xlim=(0, None))
+        axes.set_ylim(0, 1.1 * max(value for points in lines.values() for _, value in points))
+    figure.legend(*figure.axes[0].get_legend_handles_labels(), loc="outside lower center", ncols=2)
+    figure.savefig(path, metadata={"Date": None})
+
+
 @click.command()
 @click.argument("results", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @click.argument("page", type=click.Path(path_type=Path, exists=True, dir_okay=False))
@@ -152,6 +177,8 @@ def main(results: Path, page: Path) -> None:
     if not marker:
         raise click.ClickException(f"{page} must contain {START} and {END}")
     draw_chart(reports, page.parent / CHART)
+    if GROWTH_ROW in reports:
+        draw_growth(reports[GROWTH_ROW], page.parent / GROWTH_CHART)
     environments = {
         ", ".join(f"{key}: {report.environment.get(key)}" for key in ("cores", "python", "nats-server", "workload"))
         for report in reports.values()

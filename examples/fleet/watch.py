@@ -4,7 +4,7 @@ import argparse
 import asyncio
 import sys
 from collections import Counter, deque
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
 from itertools import count, pairwise
@@ -71,18 +71,25 @@ def build_alert(room: str, silent: list[str], announced: list[str] | None, total
     )
 
 
-async def watch(fleet_name: str, alerts_name: str, pings_name: str, interval: int) -> None:
-    """Poll until the bus fails. The next call starts afresh, because no machine could report during the outage."""
-    ping = unibus.Alert(
-        "Watching.", sequence_id=f"{fleet_name}-watcher", status="resolved", expect=OVERDUE_POLLS * interval
-    )
+async def watch(options: argparse.Namespace) -> None:
+    """Poll until a bus fails. The next call starts afresh, because no machine could report during the outage."""
+    interval = options.interval
+    connect = partial(unibus.connect, bot=True, timeout=interval)  # so that a longer outage raises an error
     polls: deque[Poll] = deque(maxlen=SILENT_POLLS + 1)
     verdicts: deque[set[str]] = deque(maxlen=UNSTEADY_POLLS)
     announced = None
-    async with unibus.connect(bot=True, timeout=interval) as client:  # so that a longer outage raises an error
-        fleet = await client.room(fleet_name)
-        alerts = await client.room(alerts_name)
-        pings = await client.room(pings_name)
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(connect())
+        fleet = await client.room(options.room)
+        fleet_name = options.room
+        if options.alerts_profile:
+            fleet_name = f"{options.room}@{client.id[:8]}"  # other buses can have a room of the same name
+            profile = unibus.profiles.load_profile(options.alerts_profile)
+            client = await stack.enter_async_context(connect(profile=profile))
+        alerts = await client.room(options.alerts)
+        pings = await client.room(options.pings)
+        period = OVERDUE_POLLS * interval
+        ping = unibus.Alert("Watching.", sequence_id=f"{fleet_name}-watcher", status="resolved", expect=period)
         for number in count():
             polls.append(await poll(fleet))
             if len(polls) == polls.maxlen:
@@ -100,14 +107,14 @@ def main() -> None:
     parser.add_argument("--room", default="fleet", help="the room of the reports (default: %(default)s)")
     parser.add_argument("--alerts", default="alerts", help="the room for the alert (default: %(default)s)")
     parser.add_argument("--pings", default="pings", help="the room for this program's pings (default: %(default)s)")
+    parser.add_argument("--alerts-profile", help="the profile of another bus, for the alerts and the pings")
     parser.add_argument("--interval", type=int, default=60, help="seconds between a machine's reports (default: 60)")
     options = parser.parse_args()
     if options.interval < 1:
         parser.error("--interval must be at least 1")
-    watch_until_outage = partial(watch, options.room, options.alerts, options.pings, options.interval)
     try:
         with suppress(KeyboardInterrupt):
-            asyncio.run(unibus.retry_outages(watch_until_outage))
+            asyncio.run(unibus.retry_outages(partial(watch, options)))
     except unibus.UnibusError as error:
         sys.exit(f"cannot watch {options.room}: {error}")
 

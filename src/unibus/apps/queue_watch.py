@@ -112,6 +112,7 @@ class QueueWatcher:
         bus_id: The bus of `room`.
         room: The room whose queues are watched.
         alerts: The room for the alerts.
+        name: What the alerts call `room`.
         queues: The queues to watch. By default, all.
         late: The seconds after which an unfinished job is late.
 
@@ -120,7 +121,7 @@ class QueueWatcher:
         ForbiddenError: This identity cannot write in `alerts`.
     """
 
-    def __init__(self, bus_id: str, room: Room, alerts: Room, *, queues: Sequence[str], late: int) -> None:
+    def __init__(self, bus_id: str, room: Room, alerts: Room, *, name: str, queues: Sequence[str], late: int) -> None:
         period = min(max(late, MIN_CHECK_PERIOD), MAX_CHECK_PERIOD)
         if alerts.id == room.id:
             raise InvalidInputError(f"each alert in {room.name} would be a job: choose another room for --alerts")
@@ -135,12 +136,12 @@ class QueueWatcher:
 
         # Two watchers must neither resolve each other's alerts, nor hide each other's death.
         digest = hashlib.sha256(" ".join([bus_id, room.id, *sorted(set(queues))]).encode()).hexdigest()
-        series = f"queue-watch-{room.name}-{digest[:12]}"
-        failed = Alert("", title=f"Jobs have failed in {room.name}", sequence_id=f"{series}-failed", status="firing")
-        overdue = replace(failed, title=f"Jobs are late in {room.name}", sequence_id=f"{series}-late", priority=URGENT)
+        series = f"queue-watch-{name}-{digest[:12]}"
+        failed = Alert("", title=f"Jobs have failed in {name}", sequence_id=f"{series}-failed", status="firing")
+        overdue = replace(failed, title=f"Jobs are late in {name}", sequence_id=f"{series}-late", priority=URGENT)
         self._failed_series = AlertSeries(alerts, failed)
         self._late_series = AlertSeries(alerts, overdue)
-        self._ping = Alert(f"Watching the queues of {room.name}.", sequence_id=series, status="resolved", expect=period)
+        self._ping = Alert(f"Watching the queues of {name}.", sequence_id=series, status="resolved", expect=period)
         self._ping_interval = period / PINGS_PER_PERIOD
         self._pinged_at = -math.inf
         self._first_read_at = math.inf

@@ -3,6 +3,7 @@
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -179,10 +180,13 @@ def _format_queue(summary: "QueueSummary") -> tuple[str, ...]:
 )
 @click.argument("room")
 @click.option("--alerts", required=True, metavar="ROOM", help="The room for the alerts. It must be another room.")
+@click.option("--alerts-profile", metavar="NAME", help="The profile of another bus, which has the alerts' room.")
 @click.option("--queue", "queues", multiple=True, metavar="NAME", help="Watch only this queue. Repeatable.")
 @click.option("--late", metavar="DURATION", help="The age at which an unfinished job is late.  [default: 15m]")
 @pass_cli
-def watch(cli: CliContext, room: str, alerts: str, queues: tuple[str, ...], late: str | None) -> None:
+def watch(
+    cli: CliContext, room: str, *, alerts: str, alerts_profile: str | None, queues: tuple[str, ...], late: str | None
+) -> None:
     """Page when jobs in ROOM fail or are late.
 
     Keeps one alert open while jobs have failed, and an urgent one while a job is late. Dead workers, a hung handler, a
@@ -197,9 +201,16 @@ def watch(cli: CliContext, room: str, alerts: str, queues: tuple[str, ...], late
     seconds = _facade.DEFAULT_LATE if late is None else parse_duration(late)
 
     async def watch_queues() -> None:
-        async with cli.connect(bot=True) as client:
+        async with cli.connect(bot=True) as client, AsyncExitStack() as stack:
             watched = await client.room(room)
-            watcher = QueueWatcher(client.id, watched, await client.room(alerts), queues=queues, late=seconds)
+            name = watched.name
+            alerts_client = client
+            if alerts_profile is not None:
+                name = f"{watched.name}@{client.id[:8]}"  # other buses can have a room of the same name
+                profile = unibus.profiles.load_profile(alerts_profile)  # the environment describes the watched bus
+                alerts_client = await stack.enter_async_context(unibus.connect(profile=profile, bot=True))
+            alerts_room = await alerts_client.room(alerts)
+            watcher = QueueWatcher(client.id, watched, alerts_room, name=name, queues=queues, late=seconds)
             print_note(f"watching the queues of {room}, with alerts in {alerts}")
             await watcher.run()
 

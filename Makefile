@@ -113,7 +113,7 @@ test-compat: $(STAMP) ## run the previous and the oldest release against this on
 
 chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 30 minutes
 	@tests/system/chaos/run -k "not test_sequences"
-	@JOBS=3 tests/system/chaos/run -k test_sequences
+	@JOBS=2 tests/system/chaos/run -k test_sequences
 
 test-long: SUITES := test-slow test-stress test-versions test-desktop test-container test-compat test-deploy chaos
 # A release has just upgraded the lock, so the other suites already run with the newest dependencies.

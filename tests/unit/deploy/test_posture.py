@@ -208,3 +208,13 @@ def test_node_that_has_just_begun_to_serve_history_is_believed() -> None:
     a, c = (replicated_node(name, dict.fromkeys("abc", True)) for name in "ac")
     reports = [with_members(a, c={"history_served": False}), with_members(c, c={"history_served": True})]
     assert find_availability_problem(reports) is None
+
+
+@pytest.mark.parametrize("is_alive", [True, False])
+def test_five_replicas_on_four_members_tolerate_one_loss(is_alive: bool) -> None:
+    report = with_members(replicated_node("a", dict.fromkeys("abcd", True)), d={"alive": is_alive})
+    assert report.health is not None
+    health = report.health.model_dump()
+    health["store"]["replicas"] = 5
+    health["cluster"]["size"] = 4
+    assert (Health.model_validate(health).availability_problem is None) == is_alive

@@ -277,7 +277,8 @@ class Health(Response):
             return "there is no quorum"
         if not (store.ha and cluster.ha):
             return "some data has fewer than three replicas"
-        return _find_lost_margin(cluster.nodes, tolerated=store.replicas // 2)
+        voters = min(store.replicas, cluster.size or store.replicas)  # fewer between a removal and its replacement
+        return _find_lost_margin(cluster.nodes, tolerated=(voters - 1) // 2)
 
     @property
     def failover_problem(self) -> str | None:

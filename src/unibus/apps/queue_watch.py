@@ -30,7 +30,7 @@ MAX_CHECK_PERIOD = 900
 PINGS_PER_PERIOD = 3
 MAX_LINES = 20
 _MAX_WORKERS_CHARS = 60
-_VARIABLE_WORD = re.compile(r"[\w-]*\d[\w-]*")
+_VARIABLE_WORD = re.compile(r"(?<![\w-])[\w-]*\d[\w-]*")  # without the lookbehind, a search takes quadratic time
 
 
 @dataclass(slots=True)
@@ -62,7 +62,8 @@ def describe_late(late: Sequence[QueueSummary], omitted: set[str], limit: int) -
     """List the queues that are late, and the users whose queues are too many to watch."""
     problems = Problems(
         advice=f"A job has been unfinished for over {format_period(limit)}. If a worker's user was replaced, remove "
-        "that user from the room. If the queue was retired too, then run `unibus queue purge` as a room owner."
+        "that user from the room. If the queue was retired too, a room owner must then run `unibus queue purge` "
+        "with --queue and --worker."
     )
     for summary in late:
         counts = summary.counts

@@ -1,6 +1,7 @@
 """The reader of all queues in a room, on a real bus, beside honest and hostile members."""
 
 import asyncio
+import secrets
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -13,10 +14,11 @@ from tests.support.bus import run_bus
 from tests.support.polling import eventually
 from unibus import Room, connect, sync
 from unibus._facade import QueueOverview, open_queue_overview
-from unibus.client._queues.events import ClaimedJob, QueueEvent, Retry, Snapshot, Update, encode_event
+from unibus.client._queues.events import ClaimedJob, Purge, QueueEvent, Retry, Snapshot, Update, encode_event
 from unibus.client._queues.log import QueueLog
 from unibus.client._queues.state import MAX_FAILED
 from unibus.client.messages import Receipt
+from unibus.crypto.identity import IdentityKeys
 from unibus.testing import TemporaryBus
 
 pytestmark = pytest.mark.changes_bus
@@ -166,6 +168,52 @@ async def test_a_removed_worker_counts_until_it_is_replaced_or_purged(open_as: O
     async with working(alice.queue("replaced"), Recorder()):
         await alice.send("a later command")
         await expect_rows(alice, overview, {"replaced alice": (0, 0, 0), "retired bob": (0, 0, 0)})
+
+
+async def test_a_purge_ends_the_running_job_of_a_removed_worker(open_as: Open) -> None:
+    alice, bob = await open_as("alice"), await open_as("bob")
+    await send_raw(bob, "q", Snapshot())
+    job = await alice.send("job")
+    await send_raw(bob, "q", Update(worker="dead", lease=30, count=1, claim=((job.id, (job.sequence, job.offset)),)))
+    await alice.remove("bob")
+    overview = open_queue_overview(alice)
+    await expect_rows(alice, overview, {"q bob": (0, 1, 0)})
+    await alice.queue("q", workers=["bob"]).purge()
+    await expect_rows(alice, overview, {"q bob": (0, 0, 0)})
+
+
+async def test_a_removed_member_neither_pages_nor_hides_later_jobs(open_as: Open) -> None:
+    alice, bob = await open_as("alice"), await open_as("bob")
+    future = (2**50, 0)
+    await send_raw(bob, "first", Snapshot(cursor=future, start=future))
+    await send_raw(bob, "first", Purge(waiting=future))
+    await asyncio.gather(*(send_raw(bob, f"q{number}", Snapshot()) for number in range(100)))
+    await send_raw(bob, "last", Snapshot())
+    await alice.remove("bob")
+    for name in ("first", "last"):
+        await alice.queue(name).enqueue("job")
+    overview = open_queue_overview(alice)
+    rows = await read_rows(overview)
+    assert (rows["first bob"], rows["last"]) == ((1, 0, 0), (1, 0, 0))
+    assert overview.summarize()[1] == set()
+
+
+async def test_a_revoked_device_cannot_list_an_accomplice(
+    bus: TemporaryBus, open_as: Open, handle: str, room: sync.Room
+) -> None:
+    alice, accomplice = await open_as("alice"), await open_as("bob")
+    overview = open_queue_overview(alice)
+    stolen = IdentityKeys.from_secret(secrets.token_bytes(32))
+    async with connect(profile=bus.profile(handle)) as worker:
+        await send_raw(await worker.room(room.id), "q", Snapshot(workers=[handle]))
+        await worker.devices.add("stolen", stolen)
+        async with connect(bus.url, stolen) as thief:
+            await send_raw(await thief.room(room.id), "q", Update(worker="x", lease=1, workers=[handle, "bob"]))
+        await overview.refresh()
+        await worker.devices.revoke("stolen")
+    job = await alice.send("job")
+    await send_raw(accomplice, "q", Snapshot(through=job, cursor=job, workers=[handle, "bob"]))
+    await expect_rows(alice, overview, {f"q {handle}": (1, 0, 0), " ".join(["q", *sorted([handle, "bob"])]): (0, 0, 0)})
 
 
 async def test_a_retry_starts_the_age_again(open_as: Open) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Locator, Page, expect
 
-from tests.integration.programs.test_queue import working
+from tests.integration.programs.test_queue import Recorder, working
 from tests.support.bus import RunningBus
 from tests.support.polling import eventually
 from tests.support.ui import account_of
@@ -106,3 +106,24 @@ async def test_jobs_view(
         await press(member, "last")
         await expect(row(member, "only ada")).to_be_visible()
         await expect(row(member, "only ada").get_by_role("button")).to_have_count(0)
+
+
+async def test_a_forged_row_cannot_get_real_failures_dismissed(
+    node: RunningBus, open_page: OpenPage, tmp_path: Path
+) -> None:
+    await node.bootstrap("packer", "forger")
+    async with AsyncExitStack() as stack:
+        ada = await stack.enter_async_context(node.connect_as("ada"))
+        room = await ada.create_room("orders")
+        for name in ("packer", "forger"):
+            await room.add(name)
+            own = await (await stack.enter_async_context(node.connect_as(name))).room(room.id)
+            await stack.enter_async_context(working(own.queue("q"), Recorder(), attempts=1))
+        await room.send("fail")
+        page = await open_page(account_of("ada", node.url, tmp_path))
+        await press(page, "Jobs")
+        await see(page, "2 failed jobs")
+        await press(page, "Dismiss")
+        await page.get_by_role("dialog").get_by_role("button", name="Dismiss").click()
+        await see(page, "which would be dismissed too")
+        assert [job.state async for job in room.queue("q", workers=["packer"]).jobs()] == ["failed"]

@@ -132,7 +132,7 @@ class QueueOverview:
     async def refresh(self) -> None:
         """Read up to the room's end. After an error, the next call continues where this one stopped."""
         # 1. Note the new jobs, and what the workers say about themselves.
-        if any(self._log.any_revoked(row.state.devices) for row in self._rows.values()):
+        if self._log.any_revoked(self.roster.devices.union(*(row.state.devices for row in self._rows.values()))):
             self._reset()
         try:
             await self._scan()
@@ -264,20 +264,21 @@ class QueueOverview:
             if key in served or key.queue not in served_names  # otherwise another user has replaced these workers
         ]
 
-        omitted = set(self.roster.omitted)
+        omitted_workers = set(filter(self._may_write, self.roster.omitted))
+        omitted = set(omitted_workers)
         counts = Counter[str]()
         names = {key.queue for key in followers}
         for queue, jobs in self._jobs.groups.items():
             if not jobs or queue in names or not self._is_followed(queue):
                 continue
-            if self.roster.omitted.intersection(self.roster.handles.get(queue, ())):
+            if omitted_workers.intersection(self.roster.handles.get(queue, ())):
                 continue  # the queue has a worker, whose events were not applied
             senders = {job.sender_id for job in jobs}
             counts.update(senders)
             if self._queues or any(counts[sender] <= MAX_QUEUES for sender in senders):
                 summaries.append(QueueSummary(queue, (), [jobs], oldest_at=jobs[0].stored_at))
             else:
-                omitted.update(map(self._context.directory.handle_of, senders))
+                omitted.update(filter(self._may_write, map(self._context.directory.handle_of, senders)))
         return sorted(summaries, key=lambda summary: (summary.queue, summary.workers)), omitted
 
     def _may_write(self, handle: str) -> bool:
@@ -289,9 +290,12 @@ class QueueOverview:
         state = row.state
         groups = [key.queue, EVERY_QUEUE]
         if state.requested_purges:
-            state = apply_requested_purges(deepcopy(state))
-            if is_abandoned:  # a retired machine's queue must not collect the fleet's later commands
-                groups = [key.queue]
+            state = deepcopy(state)
+            if is_abandoned:
+                groups = [key.queue]  # a retired machine's queue must not collect the fleet's later commands
+                for job in state.active.values():
+                    job.worker = ""  # nobody will finish the job, so the purge may drop it
+            apply_requested_purges(state)
         unclaimed = [self._jobs.list_after(group, state.waiting_after) for group in groups]
         summary = QueueSummary(key.queue, key.workers, unclaimed, is_abandoned=is_abandoned)
         times = [jobs[0].stored_at for jobs in unclaimed if jobs]

@@ -386,7 +386,10 @@ class Queue:
             raise ForbiddenError(f"only a worker or a room owner can purge queue {self.name!r}")
         wanted = "failed" if failed else "waiting"
         last = state.last_job
-        count = sum([job.state == wanted and job.message.position <= last async for job in self._list(state)])
+        held = {job.id for job in state.active.values() if job.worker}  # a purge leaves even a revoked worker's jobs
+        count = 0
+        async for job in self._list(state):
+            count += job.state == wanted and job.message.position <= last and job.message.id not in held
         await self._log.send(Purge(failed=last) if failed else Purge(waiting=last))
         return count
 

@@ -43,7 +43,18 @@ class WorkerRecord:
     checkpoint: Checkpoint | None = None
 
     def update(self, message: Message, event: Update | Snapshot, directory: DirectoryState) -> None:
-        """Apply the user's next event. Without a list in the event, keep the known one."""
+        """Apply the user's next event."""
+        if not message.device_revoked:  # a thief could have listed an accomplice, whose claims would then count
+            self._update_workers(message, event, directory)
+        if isinstance(event, Snapshot) and event.through < message.position:
+            places = {"cursor": min(event.cursor, message.position), "start": min(event.start, message.position)}
+            snapshot = event.model_copy(update={"devices": (*event.devices, message.device_id), **places})
+            if all(directory.active_user_of(DeviceId(device)) for device in snapshot.devices):
+                self.checkpoint = Checkpoint(message.position, snapshot)
+        elif isinstance(event, Update) and (event.claim or event.done) and self.checkpoint is None:
+            self.checkpoint = NO_CHECKPOINT
+
+    def _update_workers(self, message: Message, event: Update | Snapshot, directory: DirectoryState) -> None:
         if isinstance(event.workers, list):
             handles = {handle for handle in event.workers if isinstance(handle, str) and directory.owner_of(handle)}
             self.workers = tuple(sorted({message.handle, *handles}))
@@ -52,13 +63,6 @@ class WorkerRecord:
             handles = {directory.handle_of(directory.user_of(device)) for device in devices}
             self.workers = tuple(sorted({*self.workers, *handles}))
 
-        if isinstance(event, Snapshot) and event.through < message.position:
-            snapshot = event.model_copy(update={"devices": (*event.devices, message.device_id)})
-            if all(directory.active_user_of(DeviceId(device)) for device in snapshot.devices):
-                self.checkpoint = Checkpoint(message.position, snapshot)
-        elif isinstance(event, Update) and (event.claim or event.done) and self.checkpoint is None:
-            self.checkpoint = NO_CHECKPOINT
-
 
 class Roster:
     """Who has worked on which queue.
@@ -66,11 +70,13 @@ class Roster:
     Attributes:
         handles: For every queue's name, the users who have worked on it.
         omitted: The users who have further queues without a record.
+        devices: The nkeys of the devices that the records trust. Revoking any of them invalidates the roster.
     """
 
     def __init__(self) -> None:
         self.handles = defaultdict[str, set[str]](set)
         self.omitted: set[str] = set()
+        self.devices: set[str] = set()
         self._records = defaultdict[str, dict[str, WorkerRecord]](dict)  # by handle and queue
 
     def add(self, queue: str, message: Message, event: QueueEvent, directory: DirectoryState, *, limit: bool) -> None:
@@ -82,6 +88,8 @@ class Roster:
         if limit and queue not in records and len(records) >= MAX_QUEUES:
             self.omitted.add(message.handle)
             return
+        if not message.device_revoked:
+            self.devices.add(message.device_id)
         records.setdefault(queue, WorkerRecord((message.handle,))).update(message, event, directory)
 
     def list_rows(self) -> dict[RowKey, set[str]]:
@@ -142,6 +150,7 @@ class Row:
             return
         if is_member_event or message.handle in self.log.workers:
             self.log.apply(self.state, message)
+            self.state.cursor = min(self.state.cursor, message.position)  # a forged purge must not hide later jobs
         else:
             self.state.through = message.position
 

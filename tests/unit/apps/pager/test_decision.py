@@ -84,12 +84,12 @@ REPORTS = {
     ),
     "reports notify again once the hour has only ten, and the muted ones never do": Rule(
         {0: FLOOD, HOUR - 1: [REPORT], HOUR: [REPORT], DAY: [do("read"), REPORT]},
-        {HOUR: ["nas in ops"], DAY: ["nas in ops"]},
+        {0: ["99+ reports in ops"], HOUR: ["nas in ops"], DAY: ["nas in ops"]},
         minutes=2 * DAY,
     ),
     "a flood of reports hides nothing, not even its sender's text": Rule(
         {0: [do("say", "nas", "{oops}"), CHAT, MENTION, LEAK, do("ask", "Deploy?", minutes=60), *FLOOD]},
-        {0: ["Leak", "Deploy?", "bob in ops", "2 messages in ops"]},
+        {0: ["Leak", "Deploy?", "bob in ops", "2 messages in ops", "99+ reports in ops"]},
         minutes=4,
     ),
     "a report's notification does not delay chat": Rule(
@@ -103,9 +103,11 @@ REPORTS = {
             2: [do("say", "nas", '{"b": 2}', source="camera")],
             3: [do("say", "nas", '{"for": "@me"}')],
         },
-        {1: ['{"a": 1}'], 2: ['{"b": 2}'], 3: ["nas in ops"]},
+        {0: ["99+ reports in ops"], 1: ['{"a": 1}'], 2: ['{"b": 2}'], 3: ["nas in ops"]},
     ),
-    "a large JSON object is a report too": Rule({0: [do("say", "nas", f'{{"log": "{"x" * 20_000}"}}')] * 11}, {}),
+    "a large JSON object is a report too": Rule(
+        {0: [do("say", "nas", f'{{"log": "{"x" * 20_000}"}}')] * 11}, {0: ["11 reports in ops"]}
+    ),
 }
 REMINDERS = {
     "an urgent alert reminds less and less often, and then daily": Rule(

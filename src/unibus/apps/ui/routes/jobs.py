@@ -5,7 +5,7 @@ import time
 from unibus._facade import QueueOverview, QueueSummary, submitted_to
 from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.jobs import JobsView, job_view, queue_view, rank_queue
-from unibus.errors import ForbiddenError, LimitReachedError, NotFoundError
+from unibus.errors import ConstraintError, ForbiddenError, LimitReachedError, NotFoundError
 from unibus.queues import Job, Queue
 
 MAX_LISTED = 20  # of the failed, the active and the unclaimed jobs each
@@ -103,5 +103,12 @@ async def _cancel_job(call: Call, params: _JobChoice) -> None:
 
 @routes.post("/api/rooms/{room}/jobs/dismiss", Audience.PAIRED)
 async def _dismiss_failed_jobs(call: Call, params: _Choice) -> None:
-    _, _, queue = await _open_queue(call, params.queue)
+    overview, summary, queue = await _open_queue(call, params.queue)
+    summaries, _ = overview.summarize()
+    # A purge names only the queue, so a forged row could make an owner dismiss the real row's failures unseen.
+    if any(other.queue == summary.queue and other.key != summary.key and other.failed for other in summaries):
+        raise ConstraintError(
+            f"another row of {summary.queue} has failed jobs, which would be dismissed too: "
+            "look at both rows, and then run `unibus queue purge --failed`"
+        )
     await queue.purge(failed=True)

@@ -5,6 +5,7 @@ Run as `python -m bench.fleet.large_fleet URL STATE SECONDS` for the fleet's rea
 """
 
 import asyncio
+import json
 import sys
 import time
 from collections import Counter
@@ -122,7 +123,7 @@ async def _count_acknowledgements(connection: raw_nats.RawConnection, counts: Co
     async for line in connection.reader:
         if line == b"PING\r\n":
             connection.writer.write(b"PONG\r\n")
-        elif line.startswith(b'{"stream"'):
+        elif line.startswith(b"{") and "seq" in json.loads(line):
             counts["stored"] += 1
 
 

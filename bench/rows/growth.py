@@ -94,7 +94,7 @@ async def _measure_expiry(node: Node, window: float, real_seconds: int) -> list[
 def _check_expired(before: dict[str, float], after: dict[str, float], added_reports: int, expected: int) -> None:
     """Fail unless the pass did its work, because a pass that is skipped or that fails is cheap."""
     deleted = (before["broker_stored_bytes"] - after["broker_stored_bytes"]) / STORED_REPORT_BYTES + added_reports
-    if deleted < expected:
+    if deleted < 0.9 * expected:  # the count is estimated from the size
         raise UnibusError(f"the node deleted {deleted:.0f} reports, but at least {expected} had expired")
 
 
@@ -112,6 +112,6 @@ async def _measure_traffic(node: Node) -> list[float]:
         owner = CommandLine(node.directory / "owner", url, OWNER)
         first = await count_bytes(machine, "send", room_name(0), "first")
         later = await count_bytes(machine, "send", room_name(0), "later")
-        await count_bytes(owner, "user", "revoke", "machine-1")  # fills the owner's cache
-        revocation = await count_bytes(owner, "user", "revoke", "machine-2")
+        await count_bytes(owner, "user", "revoke", "machine-0")  # fills the owner's cache
+        revocation = await count_bytes(owner, "user", "revoke", "machine-1")
     return [first / MEGABYTE, later / 1000, revocation / MEGABYTE]

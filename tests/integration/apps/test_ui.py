@@ -162,7 +162,7 @@ async def test_demo_has_samples_and_keeps_the_token_off_the_command_line(tmp_pat
         assert file.stat().st_mode & 0o077 == 0
         assert "&route=/attention&latest=" in link
         async with session_for(link.partition("&")[0]) as http:
-            assert len((await wait_phase(http, "ready"))["rooms"]) == 5
+            assert len((await wait_phase(http, "ready"))["rooms"]) == 6
 
             async def shows_question_and_alert() -> bool:
                 waiting = str((await call(http, "attention"))["messages"])

@@ -45,7 +45,8 @@ CHAT = """
     POST ~messages/id/delete; POST ~read; POST ~visit; POST ~notifications/set_level; GET ~items; GET attention;
     GET ~latest; GET status; GET journal; GET phones/activity;
     GET phones; POST phones/unpair; GET announcements; POST announcements/dismiss; POST preferences/dismiss_restore;
-    POST ~messages/id/acknowledge/position; POST ~messages/id/deny/position; POST ~notifications/snooze
+    POST ~messages/id/acknowledge/position; POST ~messages/id/deny/position; POST ~notifications/snooze;
+    GET ~jobs; POST ~jobs/retry; POST ~jobs/cancel; POST ~jobs/dismiss
 """.replace("~", "rooms/room/")
 
 

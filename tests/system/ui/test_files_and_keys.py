@@ -85,7 +85,7 @@ async def test_the_timeline_is_one_tab_stop(chat: Chat) -> None:
     await room.send("last")
     await expect(bodies(page)).to_have_count(3)
     messages = page.get_by_role("article")
-    before, after = page.get_by_role("button", name="Latest", exact=True), page.get_by_label("Attach files")
+    before, after = page.get_by_role("button", name="Jobs", exact=True), page.get_by_label("Attach files")
     await before.focus()
     for key, focused in [
         ("Tab", page.get_by_role("log")),

@@ -1,6 +1,7 @@
 """The room `orders` of `unibus ui --demo`: a worker, and a few jobs, of which one has failed."""
 
 import asyncio
+import logging
 from functools import partial
 
 from unibus import Message, Profile, connect, retry_outages
@@ -21,6 +22,8 @@ async def start_sample_jobs(admin: Profile, tasks: BackgroundTasks) -> None:
         await queue.enqueue({"item": "coffee"})
         await queue.enqueue({"item": "piano", "postcode": "75001"})
         await queue.enqueue({"item": "cocoa", "postcode": "1012"})
+    # In the terminal, the sample's failure would look like a fault of the demo.
+    logging.getLogger("unibus.client").addFilter(lambda record: f" in {_ROOM} failed: " not in record.getMessage())
     tasks.spawn(retry_outages(partial(_work, sample_profile(admin, BOT))), "the sample worker")
 
 

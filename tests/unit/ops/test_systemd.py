@@ -161,19 +161,19 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServiceManager:
     return ServiceManager(tmp_path, print)
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.6.0"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.7.0"])
 def test_going_back_too_far_is_refused(manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch) -> None:
     older = add_release(manager.root, version)
     release.set_link(manager.root, release.PREVIOUS, older)
     monkeypatch.setattr(manager, "_build", lambda _: older)
-    message = f"cannot go back to {older.name}: this version goes back only as far as 0.7"
+    message = f"cannot go back to {older.name}: this version goes back only as far as 0.8"
     with pytest.raises(ConstraintError, match=message):
         manager.rollback()
     with pytest.raises(ConstraintError, match=message):
         manager.upgrade(Path("older.whl"))
 
 
-@pytest.mark.parametrize("version", ["0.7.0", "0.8.0.dev0", "0.10.0", "1.0.0"])
+@pytest.mark.parametrize("version", ["0.8.0", "0.9.0.dev0", "0.10.0", "1.0.0"])
 def test_rollback_to_a_supported_release(manager: ServiceManager, version: str) -> None:
     older = add_release(manager.root, version)
     release.set_link(manager.root, release.PREVIOUS, older)
@@ -181,7 +181,7 @@ def test_rollback_to_a_supported_release(manager: ServiceManager, version: str) 
     assert release.find(manager.root) == older
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.6.0"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.7.0"])
 def test_failed_upgrade_returns_to_any_release(
     manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,7 +27,7 @@ _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
 _SERVER_READY_TIMEOUT = 180  # seconds; after the node, the other components have to reconnect
 _SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
-_OLDEST_TARGET = (0, 7)  # the previous minor release
+_OLDEST_TARGET = (0, 8)  # the previous minor release
 
 
 class ServiceManager(Installation):

@@ -2,7 +2,7 @@
 
 from functools import cache
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 _CODE_SUFFIXES = frozenset({".py", ".js", ".css", ".html"})
 

@@ -12,7 +12,7 @@ from tests.support.builders import first_identity
 from bench.fleet import large_fleet
 from bench.fleet.large_fleet import REMEMBERED_REPORTS, build_fleet, room_name, run_machines
 from bench.fleet.node import Node
-from bench.fleet.store import OVERDUE_SECONDS, OWNER, STORED_REPORT_BYTES
+from bench.fleet.store import OVERDUE_SECONDS, OWNER
 from bench.harness import MEGABYTE, REPORTED, Case, Metric, measured
 from bench.plan import Plan
 from bench.rows.household import SECONDS_PER_DAY
@@ -21,7 +21,7 @@ from bench.support.counters import cpu_seconds, written_bytes
 from bench.support.processes import nats_server_pid, resident_bytes, run_process
 from bench.support.round_trips import RoundTripCounter
 from bench.testbed import Testbed
-from unibus import UnibusError
+from unibus import UnibusError, connect
 
 MAX_AGE = 7200  # seconds; with this limit, the node deletes about ten minutes of reports at a time
 
@@ -56,10 +56,13 @@ async def _measure(directory: Path, plan: Plan, count: int, interval: int) -> li
         machines = await build_fleet(node, count, interval, MAX_AGE)
         await node.start(slow=False)
         await node.wait_loaded()
-        before = await node.fetch_metrics()
+        before = await _count_frames(node)
         async with run_machines(node, machines, interval) as reports:
             running_costs = await _measure_expiry(node, plan.growth_window, REMEMBERED_REPORTS * interval)
-        _check_expired(before, await node.fetch_metrics(), reports["stored"], count * OVERDUE_SECONDS // interval)
+        deleted = before + reports["stored"] - await _count_frames(node)
+        expired = count * OVERDUE_SECONDS // interval
+        if deleted < expired:  # a pass that is skipped or that fails would be cheap
+            raise UnibusError(f"the node deleted {deleted} reports, but at least {expired} had expired")
         return [reports["sent"] - reports["stored"], *running_costs, *await _measure_traffic(node)]
     finally:
         await node.stop()
@@ -91,11 +94,9 @@ async def _measure_expiry(node: Node, window: float, real_seconds: int) -> list[
         ]
 
 
-def _check_expired(before: dict[str, float], after: dict[str, float], added_reports: int, expected: int) -> None:
-    """Fail unless the pass did its work, because a pass that is skipped or that fails is cheap."""
-    deleted = (before["broker_stored_bytes"] - after["broker_stored_bytes"]) / STORED_REPORT_BYTES + added_reports
-    if deleted < 0.9 * expected:  # the count is estimated from the size
-        raise UnibusError(f"the node deleted {deleted:.0f} reports, but at least {expected} had expired")
+async def _count_frames(node: Node) -> int:
+    async with connect(node.url, OWNER) as owner:
+        return sum(usage.frames for usage in await owner.admin.room_usage())
 
 
 async def _measure_traffic(node: Node) -> list[float]:

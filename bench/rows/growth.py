@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncGenerator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from tests.support.builders import first_identity
 from bench.fleet import large_fleet
 from bench.fleet.large_fleet import REMEMBERED_REPORTS, build_fleet, room_name, run_machines
 from bench.fleet.node import Node
-from bench.fleet.store import OVERDUE_SECONDS, OWNER
+from bench.fleet.store import OWNER
 from bench.harness import MEGABYTE, REPORTED, Case, Metric, measured
 from bench.plan import Plan
 from bench.rows.household import SECONDS_PER_DAY
@@ -23,7 +24,7 @@ from bench.support.round_trips import RoundTripCounter
 from bench.testbed import Testbed
 from unibus import UnibusError, connect
 
-MAX_AGE = 7200  # seconds; with this limit, the node deletes about ten minutes of reports at a time
+MAX_AGE = 7200  # seconds
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
@@ -45,7 +46,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
         )
         limits = (
             Metric(f"{label}: failed sends", "messages", "= 0"),
-            Metric(f"{label}: expiry of ten minutes", "s", "< 600"),
+            Metric(f"{label}: expiry of a minute's reports", "s", "< 60"),
         )
         yield Case(limits, (measured("unibus", [failed, expiry]),), rounds=1)
 
@@ -58,19 +59,28 @@ async def _measure(directory: Path, plan: Plan, count: int, interval: int) -> li
         await node.wait_loaded()
         before = await _count_frames(node)
         async with run_machines(node, machines, interval) as reports:
-            running_costs = await _measure_expiry(node, plan.growth_window, REMEMBERED_REPORTS * interval)
-        deleted = before + reports["stored"] - await _count_frames(node)
-        expired = count * OVERDUE_SECONDS // interval
-        if deleted < expired:  # a pass that is skipped or that fails would be cheap
-            raise UnibusError(f"the node deleted {deleted} reports, but at least {expired} had expired")
-        return [reports["sent"] - reports["stored"], *running_costs, *await _measure_traffic(node)]
+            pass_seconds, deleted, *running_costs = await _measure_expiry(
+                node, plan.growth_window, REMEMBERED_REPORTS * interval, before, reports
+            )
+        if deleted < count:
+            raise UnibusError(f"the node's retention pass deleted only {deleted} reports")
+        deleted_minutes = deleted / count * interval / 60
+        failed = reports["sent"] - reports["stored"]
+        return [failed, pass_seconds / deleted_minutes, *running_costs, *await _measure_traffic(node)]
     finally:
         await node.stop()
         shutil.rmtree(directory)
 
 
-async def _measure_expiry(node: Node, window: float, real_seconds: int) -> list[float]:
-    """Return the expiry's seconds, the node's share of a core and its megabytes, and the reader's gigabytes a day."""
+async def _measure_expiry(
+    node: Node, window: float, real_seconds: int, initial_frames: int, reports: Counter[str]
+) -> list[float]:
+    """Measure `window` seconds that begin with a retention pass.
+
+    Returns:
+        The pass's seconds, the number of reports that it deleted, the node's share of a core and its megabytes, and the
+        reader's gigabytes a day.
+    """
     arguments = [node.url, str(node.directory / "reader.state"), str(real_seconds)]
     log = node.directory / "reader.log"
     async with run_process([sys.executable, "-m", large_fleet.__name__, *arguments], log) as reader:
@@ -84,10 +94,12 @@ async def _measure_expiry(node: Node, window: float, real_seconds: int) -> list[
         node.start_retention()
         await node.wait_for_pass()
         expiry_seconds = time.monotonic() - started
+        deleted = initial_frames + reports["stored"] - await _count_frames(node)
         await asyncio.sleep(window - expiry_seconds)
         seconds = time.monotonic() - started
         return [
             expiry_seconds,
+            deleted,
             100 * (cpu_seconds(pids) - cpu_before) / seconds,
             sum(map(resident_bytes, pids)) / MEGABYTE,
             (written_bytes([reader.pid]) - written_before) / seconds * SECONDS_PER_DAY / 1e9,

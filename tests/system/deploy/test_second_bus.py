@@ -14,7 +14,8 @@ from tests.system.deploy.test_services import install_package
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
 PAGE = (ROOT / "docs/how-to/second-bus.md").read_text().replace("192.168.1.20", ADDRESS)
-CREATE_ACCOUNT, START_NODE, CREATE_BUS, INVITE = re.findall(r"^```sh\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+SET_UP = PAGE.partition("## Page through the first bus")[0]
+CREATE_ACCOUNT, START_NODE, CREATE_BUS, INVITE = re.findall(r"^```sh\n(.*?)^```$", SET_UP, re.MULTILINE | re.DOTALL)
 UNIT = "unibus-membershipd"
 CURL_TIMEOUT = "28\n"  # its exit status
 

@@ -218,3 +218,21 @@ def test_five_replicas_on_four_members_tolerate_one_loss(is_alive: bool) -> None
     health["store"]["replicas"] = 5
     health["cluster"]["size"] = 4
     assert (Health.model_validate(health).availability_problem is None) == is_alive
+
+
+@pytest.mark.parametrize(
+    ("names", "dead", "voters", "problem"),
+    [
+        ("abc", "", 3, None),
+        ("abc", "", 4, "the cluster has 4 voters but 3 nodes"),
+        ("abcde", "", 6, None),
+        ("abcde", "e", 6, "a node is down"),
+    ],
+)
+def test_voter_without_a_heartbeat_counts_as_lost(names: str, dead: str, voters: int, problem: str | None) -> None:
+    report = replicated_node("a", dict.fromkeys(names, True), dead)
+    assert report.health is not None
+    health = report.health.model_dump()
+    health["cluster"]["size"] = voters
+    actual = Health.model_validate(health).availability_problem
+    assert actual is None if problem is None else problem in str(actual)

@@ -278,7 +278,17 @@ class Health(Response):
         if not (store.ha and cluster.ha):
             return "some data has fewer than three replicas"
         voters = min(store.replicas, cluster.size or store.replicas)  # fewer between a removal and its replacement
-        return _find_lost_margin(cluster.nodes, tolerated=(voters - 1) // 2)
+        tolerated = (voters - 1) // 2
+        # A removed node that has rejoined may have no heartbeat and no replica, but it still raises the majority.
+        unknown_voters = cluster.size - len(cluster.nodes)
+        if cluster.nodes and unknown_voters > 0 and self.broker.kind != "external":
+            tolerated = min(tolerated, (cluster.size - 1) // 2 - unknown_voters)
+            if tolerated <= 0:
+                return (
+                    f"the cluster has {cluster.size} voters but {len(cluster.nodes)} nodes: "
+                    "unless a node is joining, repeat each earlier `unibus cluster remove`"
+                )
+        return _find_lost_margin(cluster.nodes, tolerated)
 
     @property
     def failover_problem(self) -> str | None:

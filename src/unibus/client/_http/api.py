@@ -296,9 +296,18 @@ class ControlApi:
         deadline = RequestDeadline(self.timeout, len(body), min_response_rate)
 
         async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> Model:
+            is_reported = False
+
+            def on_received(size: int) -> None:
+                nonlocal is_reported
+                deadline.extend(size)
+                if min_response_rate and deadline.is_slow and not is_reported:
+                    is_reported = True
+                    wait_log.info("the response from %s is arriving slowly", node)
+
             try:
                 response = await self._call_node(
-                    node, model, method, path, body, headers or {}, timeout=timeout, on_received=deadline.extend
+                    node, model, method, path, body, headers or {}, timeout=timeout, on_received=on_received
                 )
             finally:
                 if min_response_rate and deadline.is_slow:

@@ -175,7 +175,10 @@ async def test_large_response_outlasts_the_request_timeout(endpoint: RunningBus)
         assert (await (await ada.room("ops")).latest())["ada"].data == LARGE
 
 
-async def test_slow_page_of_a_log_arrives_and_another_node_is_preferred(endpoint: RunningBus) -> None:
+async def test_slow_page_of_a_log_arrives_and_another_node_is_preferred(
+    endpoint: RunningBus, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "unibus.client.waits")
     await endpoint.bootstrap(*(f"web-{number}" for number in range(10)))  # a directory of 45 kB
     async with (
         asyncio.timeout(TIMEOUT),
@@ -186,6 +189,7 @@ async def test_slow_page_of_a_log_arrives_and_another_node_is_preferred(endpoint
         assert len(await ada.users()) == 11
         assert slow.bytes_to_client > 40_000
         assert context_of(ada).api.url.port == fast.port
+        assert caplog.messages.count(f"the response from {slow.url}/ is arriving slowly") == 1
 
 
 async def test_page_of_a_log_that_never_starts_gets_no_more_time(endpoint: RunningBus) -> None:

@@ -7,5 +7,5 @@ if output=$(unibus service upgrade "$1" 2>&1); then
 else
     result="the upgrade failed: $(echo "$output" | tail -n 1)"
 fi
-rm "$1"
+rm "$1" && rmdir "$(dirname "$1")"
 unibus send fleet --retry 1h "$result"

@@ -436,13 +436,14 @@ def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
     def wait_for_report(text: str) -> None:
         wait_until(lambda: text in as_alice("unibus tail fleet --latest --raw"), text, 300)
 
-    def write_wheel(version: str, extra_code: str = "") -> None:
+    def send_release(version: str, extra_code: str = "") -> None:
         with tempfile.TemporaryDirectory() as name:
             copy_checkout(checkout := Path(name, "checkout"))
             path = checkout / "src/unibus/_util/version.py"
             path.write_text(re.sub(r'__version__ = ".*"', f'__version__ = "{version}"', path.read_text()) + extra_code)
-            as_alice("rm -rf dist && mkdir dist")
+            as_alice("mkdir -p dist")
             release.write_wheel(host.manager.home / "alice/dist", checkout)
+        as_alice(re.sub(r"\d+\.\d+\.\d+", version, send_wheel))
 
     start_node(old)
     join = as_alice(f"""
@@ -458,11 +459,15 @@ def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
     as_alice("unibus room add fleet web-1 && unibus room add commands web-1")
     host.shell(f"cd\n{install}")
 
-    write_wheel("0.98.0", "raise SystemExit('a broken release')")
-    as_alice(send_wheel)
+    send_release("0.97.0", "raise SystemExit('a broken release')")
     wait_for_report("the upgrade failed: unibus: running the new release failed: a broken release")
-    write_wheel("0.99.0")
-    as_alice(send_wheel)
+
+    host.systemctl("stop", "unibus-commands")  # the machine then gets three commands at once
+    send_release("0.98.0")
+    as_alice(send_both)
+    send_release("0.99.0")
+    host.systemctl("start", "unibus-commands")
+    wait_for_report("upgraded to unibus, version 0.98.0")
     wait_for_report("upgraded to unibus, version 0.99.0")
     worker = json.loads(host.shell("unibus --json service status"))
     assert (worker["state"], worker["release"][:6]) == ("running", "0.99.0")
@@ -476,7 +481,7 @@ def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
     as_alice(f"{send_new}\nunibus send commands kernel")
     wait_for_report(os.uname().release)
     assert json.loads(host.shell("unibus --json profile list"))["url"] == new
-    assert len(as_alice("unibus tail fleet --since start --no-follow --raw").splitlines()) == 5  # nothing was repeated
+    assert len(as_alice("unibus tail fleet --since start --no-follow --raw").splitlines()) == 7  # nothing was repeated
 
 
 def test_plain_unit_runs_a_program(host: ServiceHost) -> None:

@@ -35,6 +35,7 @@ class JobIndex:
 
     def __init__(self) -> None:
         self.groups = defaultdict[str, list[IndexedJob]](list)
+        self._by_place: dict[Place, IndexedJob] = {}
 
     def add(self, message: Message) -> None:
         """Add the room's next message."""
@@ -45,28 +46,29 @@ class JobIndex:
             return
         frame = frame_of(message)
         stored_at = frame.checkpoint.stored_at / 1_000_000
-        self.groups[group].append(IndexedJob(message.position, frame.id, message.sender_id, stored_at))
+        job = IndexedJob(message.position, frame.id, message.sender_id, stored_at)
+        self.groups[group].append(job)
+        self._by_place[job.position] = job
 
     def list_after(self, group: str, place: Place) -> Sequence[IndexedJob]:
         jobs = self.groups.get(group, [])
         return jobs[bisect_right(jobs, place, key=_position) :]
 
-    def find(self, queue: str, place: Place) -> IndexedJob | None:
-        """Return the message at `place`, unless it is gone or was submitted to another queue."""
-        for group in (queue, EVERY_QUEUE, REPLIES):
-            jobs = self.groups.get(group, [])
-            index = bisect_right(jobs, place, key=_position)
-            if index and jobs[index - 1].position == place:
-                return jobs[index - 1]
-        return None
+    def find(self, place: Place) -> IndexedJob | None:
+        """Return the message at `place` in any group, because a worker of 0.1.0 also claims other queues' jobs."""
+        return self._by_place.get(place)
 
     def remove(self, is_gone: Callable[[IndexedJob], bool]) -> None:
         for jobs in self.groups.values():
             jobs[:] = [job for job in jobs if not is_gone(job)]
+        self._by_place = {job.position: job for jobs in self.groups.values() for job in jobs}
 
     def prune(self, cursors: Mapping[str, Place], keep: Set[Place]) -> None:
         """Forget each group's jobs up to its cursor, except those in `keep`."""
         for group in cursors.keys() & self.groups.keys():
             jobs = self.groups[group]
             end = bisect_right(jobs, cursors[group], key=_position)
+            for job in jobs[:end]:
+                if job.position not in keep:
+                    self._by_place.pop(job.position, None)
             jobs[:end] = [job for job in jobs[:end] if job.position in keep]

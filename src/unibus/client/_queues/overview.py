@@ -300,19 +300,19 @@ class QueueOverview:
         summary = QueueSummary(key.queue, key.workers, unclaimed, is_abandoned=is_abandoned)
         times = [jobs[0].stored_at for jobs in unclaimed if jobs]
         for job in state.active.values():
-            if (stored_at := self._find_stored_at(key.queue, job)) is not None:
+            if (stored_at := self._find_stored_at(job)) is not None:
                 summary.active.append(job)
                 times.append(row.retried_at.get(job.id, stored_at))
         failed = (state.evicted | state.failed).values()
-        summary.failed = [job for job in failed if self._find_stored_at(key.queue, job) is not None]
+        summary.failed = [job for job in failed if self._find_stored_at(job) is not None]
         summary.oldest_at = min(times, default=None)
         return summary
 
-    def _find_stored_at(self, queue: str, job: ClaimedJob) -> float | None:
+    def _find_stored_at(self, job: ClaimedJob) -> float | None:
         """Return when a job was stored at the latest, or None if it was deleted or has expired."""
         if self._oldest_stored <= job.place < self._window_start:
             return None if self._session.log.state.deletions.hides(job.sender, job.id) else self.searched_since
-        indexed = self._jobs.find(queue, job.place)
+        indexed = self._jobs.find(job.place)
         return None if indexed is None else indexed.stored_at
 
     def summarize_trusted(self, queue: str) -> QueueSummary | None:

@@ -10,6 +10,7 @@ from pydantic import ValidationError
 from unibus.client._queues.events import ClaimedJob, Failure, Purge, Snapshot, Update, encode_event, shorten_error
 from unibus.client._queues.state import MAX_ACTIVE, MAX_FAILED, MAX_STOPS, RECONNECT_TIME, QueueState, retry_delay
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.model.bodies import MAX_ROOM_MEMBERS
 from unibus.model.numbering import MAX_NUMBER
 
 JOBS = tuple((f"{number:040x}-0", (number + 1, 0)) for number in range(MAX_FAILED + 10))
@@ -123,6 +124,7 @@ def test_largest_checkpoint_fits_in_a_frame() -> None:
     state.apply(Update(worker=job.worker, lease=30, failed=(last,)), 0)
     failed, erased = (state.failed[job.id],) * MAX_FAILED, (MAX_NUMBER, "h" * 32)
     snapshot = Snapshot(active=(job,) * MAX_ACTIVE, failed=failed, devices=("U" * 56,) * 200, erased=erased)
+    snapshot = snapshot.model_copy(update={"workers": ["h" * 32] * MAX_ROOM_MEMBERS})
     assert len(encode_event("q" * 32, snapshot)) < MAX_MESSAGE_BYTES
 
 

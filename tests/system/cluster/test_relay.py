@@ -36,10 +36,7 @@ async def test_failover_then_revocation_on_another_node(cluster: Cluster) -> Non
     leaders = [(await cluster.leader(group)).name for group in ("records", "messages")]
     lost = cluster.others(*leaders)[0]  # elections are slow, and tested elsewhere
     fallback, third = cluster.others(lost.name)
-    async with (
-        cluster.connect_as("ada", third.name, only=True) as ada,
-        cluster.connect_as("bob", lost.name, fallback.name, only=True) as bob,
-    ):
+    async with cluster.connect_as("bob", lost.name, fallback.name, only=True) as bob:
         room = await bob.create_room("ops")
         async with tail(room) as reader:
             send_task = asyncio.create_task(send_numbered(room, MESSAGES))
@@ -51,9 +48,12 @@ async def test_failover_then_revocation_on_another_node(cluster: Cluster) -> Non
             assert_delivered_once_in_order(positions, reader)
             await room.send("after the failover")
             assert (await reader.wait_for(MESSAGES + 1))[-1] == "after the failover"
-        assert await nats_url(bob) == relay_url(fallback)
+        # Bob also knows the third node, which is advertised, and uses it if the fallback fails a request.
+        bob_url = await nats_url(bob)
+        assert bob_url in (relay_url(fallback), relay_url(third))
+        other = third if bob_url == relay_url(fallback) else fallback
 
-        async with asyncio.timeout(TIMEOUT):
+        async with asyncio.timeout(TIMEOUT), cluster.connect_as("ada", other.name, only=True) as ada:
             connection = await context_of(bob).connections.acquire()
             await ada.admin.revoke_user("bob")
             await connection.closed.wait()

@@ -100,9 +100,10 @@ async def test_jobs_view(
 
         monkeypatch.setattr("unibus.apps.ui.session.jobs.MAX_FRAMES", 2)
         member = await open_page(account_of("shop", node.url, tmp_path))
-        await room.queue("last").enqueue("only ada may cancel this")
         await press(member, "Jobs")
         await see(member, "Only the messages since")
+        # Sent any earlier, the job could be pushed out of the two searched frames by the workers' events.
+        await room.queue("last").enqueue("only ada may cancel this")
         await press(member, "last")
         await expect(row(member, "only ada")).to_be_visible()
         await expect(row(member, "only ada").get_by_role("button")).to_have_count(0)

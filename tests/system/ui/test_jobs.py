@@ -58,7 +58,8 @@ async def test_jobs_view(
         await press(page, "Jobs")
         await see(page, "No queues in this room")
 
-        await stack.enter_async_context(working(builder.queue("packing"), pack, attempts=1))
+        workers = await stack.enter_async_context(AsyncExitStack())
+        await workers.enter_async_context(working(builder.queue("packing"), pack, attempts=1))
         for item in ("tea", "coffee", "piano"):
             await shop.queue("packing").enqueue({"item": item})
         await shop.queue("mial").enqueue("Your order has shipped")
@@ -88,7 +89,7 @@ async def test_jobs_view(
 
         # Hostile text and hundreds of queues, in a room that is longer than the view searches.
         monkeypatch.setattr("unibus.apps.ui.views.jobs.DEFAULT_LATE", 0)
-        await stack.enter_async_context(working(hostile.queue(LONG), pack, attempts=1, since="now"))
+        await workers.enter_async_context(working(hostile.queue(LONG), pack, attempts=1, since="now"))
         await hostile.queue(LONG).enqueue(HOSTILE)
         await hostile.queue(LONG).enqueue("piano")
         for index, sender in enumerate(rooms):
@@ -98,12 +99,12 @@ async def test_jobs_view(
         await see(page, "Not all queues of builder, shop")
         await check_all_variants(page, "jobs-many", "late queues")
 
+        await workers.aclose()  # or their claims and renewals could push the last job out of the two searched frames
+        await room.queue("last").enqueue("only ada may cancel this")
         monkeypatch.setattr("unibus.apps.ui.session.jobs.MAX_FRAMES", 2)
         member = await open_page(account_of("shop", node.url, tmp_path))
         await press(member, "Jobs")
         await see(member, "Only the messages since")
-        # Sent any earlier, the job could be pushed out of the two searched frames by the workers' events.
-        await room.queue("last").enqueue("only ada may cancel this")
         await press(member, "last")
         await expect(row(member, "only ada")).to_be_visible()
         await expect(row(member, "only ada").get_by_role("button")).to_have_count(0)

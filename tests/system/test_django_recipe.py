@@ -25,12 +25,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 TIMEOUT = 60
 PROJECT = {
     "settings.py": """
+import sys
+
 SECRET_KEY = "test"
 ALLOWED_HOSTS = ["*"]
 ROOT_URLCONF = "urls"
 INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres"}}
-LOGGING = {"version": 1}
+# The worker must log although Django disables its loggers. Gunicorn would log nothing.
+LOGGING = {"version": 1, "disable_existing_loggers": "pack" in sys.argv}
 """,
     "urls.py": """
 from django.urls import path

@@ -135,6 +135,14 @@ def run_queue_commands(ada: CliUser) -> None:
     assert "0 failed" in ada.run_ok("queue", "show", "ops", "--queue", "idle")
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 
+    ada.run_ok("room", "create", "alerts")
+    ada.run_ok("queue", "submit", "ops", "--queue", "mistyped", "--no-wait", "job")
+    with ada.start("queue", "watch", "ops", "--alerts", "alerts", "--queue", "mistyped", "--late", "1s") as watcher:
+        try:
+            wait_until(lambda: "Jobs are late" in ada.run_ok("pending"), "the alert", 60)
+        finally:
+            interrupt(watcher)
+
 
 def run_question_commands(ada: CliUser, bob: CliUser) -> None:
     def approve(*command: str) -> None:

@@ -297,10 +297,17 @@ async def test_indexes_are_loaded_again_after_the_clock_jumps(data_dir: Path, mo
     clock = SettableClock()
     async with run_broker(data_dir, clock) as store:
 
-        def count_loadings() -> int:
-            return sum(event["event"] == "message history loaded" for event in store.log.entries)
+        def count_events(name: str) -> int:
+            return sum(event["event"] == name for event in store.log.entries)
+
+        def jump_until_noticed() -> bool:
+            """A jump just before a renewal goes unnoticed, because the renewal itself loads the indexes."""
+            if count_events("loading the message history") == 2:
+                return True
+            clock.now = clock() + 3600
+            return False
 
         await wait_loaded(store)
-        clock.now = time.time() + 3600
-        await eventually(lambda: count_loadings() == 2)
+        await eventually(jump_until_noticed)
+        await eventually(lambda: count_events("message history loaded") == 2)
         assert get_status(store).problem is None

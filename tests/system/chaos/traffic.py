@@ -32,14 +32,12 @@ MAX_BYTES = 2**16
 PADDING = " " * 4000
 
 
-async def keep_trying(
-    what: str, operation: Callable[[], Awaitable[object]], deadline: float, timeout: float = ATTEMPT_TIMEOUT
-) -> None:
+async def keep_trying(what: str, operation: Callable[[], Awaitable[object]], deadline: float) -> None:
     """Repeat an operation while the bus is unavailable. Fail if it began after `deadline`, in the loop's time."""
     while True:
         is_last_attempt = asyncio.get_running_loop().time() > deadline
         try:
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(ATTEMPT_TIMEOUT):
                 await operation()
         except (UnavailableError, TimeoutError) as error:
             if is_last_attempt:
@@ -133,6 +131,7 @@ class Traffic:
             "invite": ("ada", lambda ada: ada.admin.invite_user()),
             "revoke": ("ada", self._revoke),
             "list the users": ("ada", self._check_users),
+            "make a backup": ("ada", self.back_up),
         }
 
         async def attempt(user: str, operation: Callable[[Client], Awaitable[object]]) -> None:
@@ -141,10 +140,6 @@ class Traffic:
 
         for what, (user, operation) in operations.items():
             await keep_trying(what, partial(attempt, user, operation), deadline)
-        # A backup tries one node after another, and each end of a broken link takes about 20 s to refuse.
-        await keep_trying(
-            "make a backup", partial(attempt, "ada", self.back_up), deadline, len(nodes) * ATTEMPT_TIMEOUT
-        )
         await asyncio.gather(*(self._check_login_refused(node) for node in nodes))
         assert not self._repeated_jobs
         for writer in self._writers:

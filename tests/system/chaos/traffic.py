@@ -26,18 +26,22 @@ from unibus.errors import UnavailableError, UnknownUserError
 RECOVERY_TIMEOUT = 60.0
 ATTEMPT_TIMEOUT = 45.0
 """Seconds for one attempt at an operation. A client's own timeouts are shorter."""
+BACKUP_TIMEOUT = 90.0
+"""A backup tries one node after another. With five nodes, each end of a broken link can take 20 s to refuse."""
 MAX_AGE = 60
 MAX_BYTES = 2**16
 """The expiring room also has a size limit, so that the sweeps purge it from the start."""
 PADDING = " " * 4000
 
 
-async def keep_trying(what: str, operation: Callable[[], Awaitable[object]], deadline: float) -> None:
+async def keep_trying(
+    what: str, operation: Callable[[], Awaitable[object]], deadline: float, timeout: float = ATTEMPT_TIMEOUT
+) -> None:
     """Repeat an operation while the bus is unavailable. Fail if it began after `deadline`, in the loop's time."""
     while True:
         is_last_attempt = asyncio.get_running_loop().time() > deadline
         try:
-            async with asyncio.timeout(ATTEMPT_TIMEOUT):
+            async with asyncio.timeout(timeout):
                 await operation()
         except (UnavailableError, TimeoutError) as error:
             if is_last_attempt:
@@ -131,7 +135,6 @@ class Traffic:
             "invite": ("ada", lambda ada: ada.admin.invite_user()),
             "revoke": ("ada", self._revoke),
             "list the users": ("ada", self._check_users),
-            "make a backup": ("ada", self.back_up),
         }
 
         async def attempt(user: str, operation: Callable[[Client], Awaitable[object]]) -> None:
@@ -140,6 +143,7 @@ class Traffic:
 
         for what, (user, operation) in operations.items():
             await keep_trying(what, partial(attempt, user, operation), deadline)
+        await keep_trying("make a backup", partial(attempt, "ada", self.back_up), deadline, BACKUP_TIMEOUT)
         await asyncio.gather(*(self._check_login_refused(node) for node in nodes))
         assert not self._repeated_jobs
         for writer in self._writers:

@@ -208,11 +208,15 @@ async def test_purge_waits_after_an_election(room: JobRoom, monkeypatch: pytest.
         await room.purge()
         return any("just elected" in str(entry.get("reason")) for entry in room.node().log.entries)
 
+    async def is_finished() -> bool:
+        await room.node(1).broker.finish_purges()
+        return await room.is_purged()
+
     await eventually(is_refused)
     assert await room.take_filters() == []
     await asyncio.sleep(3)
-    await room.node(1).broker.finish_purges()
-    assert await room.is_purged()
+    # In a stream's first seconds, a response may lack the time of the election, which also delays the purge.
+    await eventually(is_finished)
 
 
 async def test_purge_is_atomic_beside_an_older_node(room: JobRoom, monkeypatch: pytest.MonkeyPatch) -> None:

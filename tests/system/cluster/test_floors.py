@@ -201,22 +201,19 @@ async def test_nodes_that_purge_at_once_never_read_the_whole_room(room: JobRoom)
 async def test_purge_waits_after_an_election(room: JobRoom, monkeypatch: pytest.MonkeyPatch) -> None:
     await room.fill()
     monkeypatch.setattr(floor_purge, "MIN_LEADER_AGE", 3)
-    await asyncio.sleep(3)  # so that only the stream's leader is new
+    # Only the stream's leader may be new. For 10 s, a stream's first leader also responds after it has stepped down.
+    await asyncio.sleep(10)
     await room.conns.js.request(f"STREAM.LEADER.STEPDOWN.{STREAM}")
 
     async def is_refused() -> bool:
         await room.purge()
         return any("just elected" in str(entry.get("reason")) for entry in room.node().log.entries)
 
-    async def is_finished() -> bool:
-        await room.node(1).broker.finish_purges()
-        return await room.is_purged()
-
     await eventually(is_refused)
     assert await room.take_filters() == []
     await asyncio.sleep(3)
-    # In a stream's first seconds, a response may lack the time of the election, which also delays the purge.
-    await eventually(is_finished)
+    await room.node(1).broker.finish_purges()
+    assert await room.is_purged()
 
 
 async def test_purge_is_atomic_beside_an_older_node(room: JobRoom, monkeypatch: pytest.MonkeyPatch) -> None:

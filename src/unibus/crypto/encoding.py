@@ -9,6 +9,7 @@ import math
 from functools import partial
 from itertools import accumulate
 
+from unibus._util.lenient_base64 import decode_base64
 from unibus.errors import InvalidInputError
 
 MAX_JSON_DEPTH = 32
@@ -29,7 +30,7 @@ def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
     """
     try:
         encoded = text if isinstance(text, str) else text.decode("ascii")
-        data = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
+        data = decode_base64(encoded)
     except ValueError as error:
         raise InvalidInputError("not base64url without padding") from error
     if b64u(data) != encoded:  # the decoder tolerates padding, foreign characters and non-zero unused bits

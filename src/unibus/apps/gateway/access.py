@@ -19,6 +19,7 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from unibus._errors import RequestTimeoutError
+from unibus._util.lenient_base64 import decode_base64
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._json_file import hash_secret
 from unibus.apps._sources.tokens import Access, Token, TokenStore
@@ -194,7 +195,7 @@ def read_secret(request: web.Request) -> str:
     authorization = request.headers.get(hdrs.AUTHORIZATION, "")
     with suppress(ValueError):
         if not authorization and (encoded := request.query.get("auth") or request.query.get("authorization")):
-            authorization = base64.urlsafe_b64decode(encoded + "==").decode()
+            authorization = decode_base64(encoded).decode()
         scheme, _, credentials = authorization.strip().partition(" ")
         if scheme.lower() == "bearer":
             return credentials.strip()

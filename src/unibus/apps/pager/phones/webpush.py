@@ -33,6 +33,7 @@ from yarl import URL
 
 from unibus._errors import UnreachableError
 from unibus._util import outbound
+from unibus._util.lenient_base64 import decode_base64
 from unibus._util.proxy import proxy_for
 from unibus._util.text import sanitize, shorten
 from unibus.errors import InvalidInputError, NotFoundError
@@ -59,11 +60,6 @@ _NAT64 = ip_network("64:ff9b::/96")
 _GLOBAL_UNICAST = ip_network("2000::/3")
 
 
-def decode_key(text: str) -> bytes:
-    """Decode base64url with or without padding."""
-    return base64.urlsafe_b64decode(text + "==")
-
-
 class SubscriptionKeys(BaseModel, frozen=True, extra="allow"):
     """A browser's public key and authentication secret (RFC 8291), in base64url."""
 
@@ -73,13 +69,13 @@ class SubscriptionKeys(BaseModel, frozen=True, extra="allow"):
     @field_validator("p256dh")
     @classmethod
     def _check_public_key(cls, text: str) -> str:
-        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_key(text))
+        ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_base64(text))
         return text
 
     @field_validator("auth")
     @classmethod
     def _check_secret(cls, text: str) -> str:
-        if len(decode_key(text)) != 16:
+        if len(decode_base64(text)) != 16:
             raise ValueError("expected 16 bytes")
         return text
 
@@ -142,7 +138,9 @@ class PushSender:
             "Urgency": "low" if priority < DEFAULT_PRIORITY else "high",  # a dozing Android delays "normal"
         }
         if topic:  # keyed with a secret that the push service does not have, so that it cannot test for a room's id
-            headers["Topic"] = hmac.new(decode_key(subscription.keys.auth), topic.encode(), "sha256").hexdigest()[:32]
+            headers["Topic"] = hmac.new(decode_base64(subscription.keys.auth), topic.encode(), "sha256").hexdigest()[
+                :32
+            ]
         try:
             session, proxy = self._choose_route(url)
             async with session.post(url, data=body, headers=headers, proxy=proxy, allow_redirects=False) as response:
@@ -213,10 +211,10 @@ async def _read_body_reason(response: aiohttp.ClientResponse) -> str:
 
 def encrypt(plaintext: bytes, receiver: SubscriptionKeys, key: ec.EllipticCurvePrivateKey, salt: bytes) -> bytes:
     """Encrypt at most 3,993 bytes as one `aes128gcm` record. `key` and the 16-byte `salt` must be new each time."""
-    receiver_key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_key(receiver.p256dh))
+    receiver_key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), decode_base64(receiver.p256dh))
     sender = _point(key.public_key())
     info = b"WebPush: info\0" + _point(receiver_key) + sender
-    secret = HKDF(hashes.SHA256(), 32, decode_key(receiver.auth), info).derive(key.exchange(ec.ECDH(), receiver_key))
+    secret = HKDF(hashes.SHA256(), 32, decode_base64(receiver.auth), info).derive(key.exchange(ec.ECDH(), receiver_key))
     content_key = HKDF(hashes.SHA256(), 16, salt, b"Content-Encoding: aes128gcm\0").derive(secret)
     nonce = HKDF(hashes.SHA256(), 12, salt, b"Content-Encoding: nonce\0").derive(secret)
     header = salt + _RECORD_BYTES.to_bytes(4) + bytes([len(sender)]) + sender

@@ -138,9 +138,8 @@ class PushSender:
             "Urgency": "low" if priority < DEFAULT_PRIORITY else "high",  # a dozing Android delays "normal"
         }
         if topic:  # keyed with a secret that the push service does not have, so that it cannot test for a room's id
-            headers["Topic"] = hmac.new(decode_base64(subscription.keys.auth), topic.encode(), "sha256").hexdigest()[
-                :32
-            ]
+            secret = decode_base64(subscription.keys.auth)
+            headers["Topic"] = hmac.new(secret, topic.encode(), "sha256").hexdigest()[:32]
         try:
             session, proxy = self._choose_route(url)
             async with session.post(url, data=body, headers=headers, proxy=proxy, allow_redirects=False) as response:

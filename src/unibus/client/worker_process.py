@@ -85,10 +85,17 @@ def _handle_stop_signals(callback: Callable[[], None]) -> Iterator[None]:
     def handle(signum: int, _frame: object) -> None:
         if os.getpid() == pid:
             loop.call_soon_threadsafe(callback)
-        elif signum == signal.SIGTERM:  # as from `multiprocessing.Process.terminate`
-            signal.signal(signum, signal.SIG_DFL)
+        elif signum == signal.SIGTERM:  # it reached a child before the fork's hooks had run
+            reset_in_child()
             signal.raise_signal(signum)
 
+    def reset_in_child() -> None:
+        """Let `multiprocessing.Process.terminate` end a child, in which `handle` cannot run during a long C call."""
+        if signal.getsignal(signal.SIGTERM) is handle:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=reset_in_child)
     previous = {signum: signal.signal(signum, handle) for signum in (signal.SIGINT, signal.SIGTERM)}
     try:
         yield

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.changes_bus
 
 TIMEOUT = 30
 PROGRAM = """
-import asyncio, functools, logging.config, multiprocessing, os, sys, time
+import asyncio, functools, hashlib, logging.config, multiprocessing, os, sys, time
 from concurrent.futures import ThreadPoolExecutor
 import unibus.logging, unibus.sync
 
@@ -51,9 +51,11 @@ async def sleep_in_thread(job):
 def fork(job):
     context = multiprocessing.get_context("fork")
     started = context.Event()
-    child = context.Process(target=lambda: (started.set(), time.sleep(100)))
+    # No signal handler in Python can run during this long call.
+    child = context.Process(target=lambda: (started.set(), hashlib.pbkdf2_hmac("sha256", b"", b"", 10**9)))
     child.start()
     started.wait()
+    time.sleep(0.2)
     child.terminate()
     child.join()
     return str(child.exitcode)

@@ -47,8 +47,9 @@ async def test_sessions_roll_over_without_nonce_reuse(endpoint: BusEndpoint) -> 
             assert reader.rejected == []
 
 
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 async def test_forks_and_threads_cannot_reuse_nonces(endpoint: BusEndpoint) -> None:
-    """A fork inherits the nonce counter, and `multiprocessing` forks by default."""
+    """A fork inherits the nonce counter, and `multiprocessing` forks by default before Python 3.14."""
     await endpoint.bootstrap("bob")
     async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")

@@ -61,10 +61,12 @@ async def test_output_of_closed_connections_counts_towards_the_memory_limit(
     monkeypatch.setattr(traffic, "MAX_USER_MEMORY", int(1.5 * BLOCKING_MEGABYTES * 1_000_000))
     mallory, bob = harness.member(ROOM), harness.member(ROOM)
     to_self = room_signals(ROOM, mallory.user, mallory.user)
+    writers = []  # asyncio closes the connection of a writer that is no longer referenced
     async with harness.connect(bob) as bob_conn, AsyncExitStack() as stack:
         for _ in range(2):
             _, writer = await log_in(harness.broker.client_port, mallory)
             stack.callback(writer.transport.abort)
+            writers.append(writer)
             await eventually(lambda: harness.broker.status().connections == 2)
             writer.write(build_backlog(to_self))
             writer.write(b"an invalid line, which closes the connection\r\n")

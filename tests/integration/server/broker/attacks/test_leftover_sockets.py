@@ -22,6 +22,7 @@ from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.broker.system_connections import SystemConnections
 
 CLOSED = "closed the socket of a disconnected client"
+IPPROTO_MPTCP = 262  # some builds of Python lack this constant
 SOL_MPTCP = 284
 MPTCP_INFO = 1
 
@@ -98,7 +99,7 @@ async def test_socket_is_closed_if_its_backlog_overflows_before_the_revocation(t
 def create_multipath_socket() -> socket.socket:
     """Return a Multipath TCP socket, or a plain one if the kernel lacks Multipath TCP or has it turned off."""
     try:
-        return socket.socket(proto=socket.IPPROTO_MPTCP)
+        return socket.socket(proto=IPPROTO_MPTCP)
     except OSError as error:
         if error.errno not in {errno.EPROTONOSUPPORT, errno.ENOPROTOOPT}:
             raise

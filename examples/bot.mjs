@@ -1,4 +1,4 @@
-// A bot that answers "/echo TEXT" through the gateway. It needs Node 18, and a token that can read and write the room:
+// A bot that answers "/echo TEXT" through the gateway. It needs Node.js 26, and a token that can read and write the room:
 //     TOKEN=... node bot.mjs http://localhost:8471/ops
 const room = process.argv[2];
 const headers = { Authorization: `Bearer ${process.env.TOKEN}` };

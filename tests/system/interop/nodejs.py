@@ -4,8 +4,8 @@ import re
 import shutil
 import subprocess
 
-MIN_NODE_VERSION = (20, 19)
-"""Required by the client's dependencies."""
+MIN_NODE_VERSION = (26,)
+"""As in package.json."""
 
 
 def has_nodejs() -> bool:

@@ -5,7 +5,7 @@
 
 import { createHash } from "node:crypto";
 import { ed25519 } from "@noble/curves/ed25519.js";
-import { XWing } from "@noble/post-quantum/hybrid.js";
+import { ml_kem768_x25519 as XWing } from "@noble/post-quantum/hybrid.js";
 import { KEM_MLKEM768_X25519 } from "@panva/hpke-noble";
 import { AEAD_AES_256_GCM, CipherSuite, KDF_HKDF_SHA256 } from "hpke";
 import { b64u, hkdf, ProtocolError, transcript, unb64u } from "./encoding.js";

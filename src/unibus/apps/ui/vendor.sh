@@ -16,7 +16,9 @@ copy() {
     cp "${@/#/package/}" "$directory"
 }
 
-copy preact preact@10.29.8 LICENSE dist/preact.module.js hooks/dist/hooks.module.js
+copy preact preact@11.3.0 LICENSE dist/preact.mjs hooks/dist/hooks.mjs
+mv vendor/preact/preact.mjs vendor/preact/preact.module.js  # every script of the page ends in .js
+mv vendor/preact/hooks.mjs vendor/preact/hooks.module.js
 copy gemoji gemoji@8.1.0 license index.js
 mv vendor/gemoji/license vendor/gemoji/LICENSE  # the name that the wheel includes
 # The only file that is changed: the page needs just the map of names, which is an eighth of it.
@@ -24,8 +26,8 @@ sed -n '/^export const nameToEmoji = {$/,/^}$/p' vendor/gemoji/index.js >vendor/
 rm vendor/gemoji/index.js
 copy htm htm@3.1.1 LICENSE dist/htm.module.js
 copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
-copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2
-copy lucide lucide-static@1.94.0 LICENSE \
+copy inter @fontsource-variable/inter@6.0.3 LICENSE files/inter-latin-wght-normal.woff2
+copy lucide lucide-static@1.99.0 LICENSE \
     icons/{archive,arrow-down,at-sign,bell,bell-off,check,clock,cloud-off,code,copy,database,download,file,hash}.svg \
     icons/{key-round,laptop,lock,log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text}.svg \
     icons/{search,send-horizontal,server,settings,shield-alert,shield-check,smartphone,ticket,trash,type}.svg \

@@ -1,5 +1,5 @@
 # Start with `make demo`, `make run` or `make test`. The other targets are for development.
-# Needs Python >= 3.11 and make. Everything else comes from requirements.lock into .venv.
+# Those three need Python >= 3.11 and make, and development needs Python 3.15. Everything else comes from requirements.lock into .venv.
 
 PYTHON ?= python3
 VENV := .venv
@@ -33,7 +33,7 @@ remove-broken-venv:
 
 # An existing environment keeps its Python. Creating it again with another Python would mix the two.
 $(RUNTIME): requirements.lock pyproject.toml $(BROKEN)
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.15")'
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.platform != "win32" and sys.maxsize > 2**32 else "this needs 64-bit Linux or macOS: for a client, see docs/install.md")'
 	[ -e $@ ] || $(PYTHON) -m venv $(VENV)
 	PYTHONPATH=src $(BIN)/python -m unibus.deploy.pins >$(VENV)/runtime.txt
@@ -52,6 +52,7 @@ $(TEST_TOOLS): requirements.lock pyproject.toml $(BROKEN)
 # All other development tools.
 $(STAMP): requirements.lock pyproject.toml $(BROKEN)
 	@$(MAKE) --no-print-directory $(TEST_TOOLS)
+	@$(BIN)/python -c 'import sys; sys.exit(sys.version_info < (3, 15) and "the development tools need python 3.15: remove $(VENV), and repeat with PYTHON=python3.15")'
 	$(PIP) --no-compile --require-hashes -r requirements.lock
 	@touch $@
 
@@ -127,7 +128,7 @@ check: $(STAMP) ## lint, format, types and layers; the web interface's lint and 
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
+	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.13 ci --error-on-warnings
 	$(TSC) --project tests/ui-types/tsconfig.json
 	$(TSC) --project tests/ui-types/tsconfig.worker.json
 

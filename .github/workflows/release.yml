@@ -19,10 +19,11 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: |
-            3.14
-            3.13
-            3.12
             3.11
+            3.12
+            3.13
+            3.14
+            3.15
       - run: sudo apt-get update && sudo apt-get install --yes age caddy
       - run: make release-check
       - name: Check that the tag is the version, and that its data is frozen

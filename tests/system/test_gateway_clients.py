@@ -1,4 +1,4 @@
-"""The gateway with real clients: curl, Apprise, Alertmanager, and ntfy and aiontfy from tests/install-clients.
+"""The gateway with real clients: curl, Apprise, Alertmanager, aiontfy, and ntfy from tests/install-clients.
 
 The recipes that need other programs are in recipes/.
 """
@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterator
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+import aiontfy
 import pytest
 from yarl import URL
 
@@ -249,20 +249,18 @@ async def test_ntfy(gateway: Gateway) -> None:
         await process.communicate()
 
 
-async def test_aiontfy(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_aiontfy(gateway: Gateway) -> None:
     """The calls of Home Assistant's set-up, notify service and event entity."""
-    monkeypatch.syspath_prepend(CLIENTS / "python")
-    aiontfy, errors = import_module("aiontfy"), import_module("aiontfy.exceptions")
     password = gateway.bus.add_token("home", "--read=ops", "--write=ops")
     async with aiohttp.ClientSession() as session:
-        with pytest.raises(errors.NtfyUnauthorizedAuthenticationError):
+        with pytest.raises(aiontfy.exceptions.NtfyUnauthorizedAuthenticationError):
             await aiontfy.Ntfy(gateway.url, session).account()
         ntfy = aiontfy.Ntfy(gateway.url, session, token=password)
         assert (await ntfy.account()).username == "home"
         assert (await ntfy.generate_token("Home Assistant")).token == password
-        with pytest.raises(errors.NtfyNotFoundPageError, match="not supported"):
+        with pytest.raises(aiontfy.exceptions.NtfyNotFoundPageError, match="not supported"):
             await ntfy.version()
-        with pytest.raises(errors.NtfyForbiddenAccessError):
+        with pytest.raises(aiontfy.exceptions.NtfyForbiddenAccessError):
             await ntfy.can_subscribe(["private"])
         received: asyncio.Queue[Any] = asyncio.Queue()
         subscriber = asyncio.create_task(ntfy.subscribe(["ops"], received.put_nowait, priority=[5]))

@@ -7,7 +7,6 @@ therefore adds no cases. tests/frozen reads the data of the releases in between.
 import asyncio
 import os
 import subprocess
-import sys
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -73,7 +72,8 @@ def build_release(version: str) -> Path:
     # The release's own lock fails instead of waiting for another worker.
     with FileLock(BUILDS / "workers.lock"), TemporaryDirectory() as source:
         subprocess.run(["tar", "-x"], input=export.stdout, cwd=source, check=True)  # noqa: S607 - on PATH
-        build = [sys.executable, "-S", "-m", "unibus.deploy.release", str(BUILDS)]
+        # The pins of an old release have no wheels for a Python that appeared later.
+        build = ["/usr/bin/python3", "-S", "-m", "unibus.deploy.release", str(BUILDS)]
         output = subprocess.check_output(build, env=os.environ | {"PYTHONPATH": f"{source}/src"}, text=True)
     bin_dir = Path(output.strip(), "bin")
     assert version_of(bin_dir) == version, f"commit {commit} is not version {version}"

@@ -94,19 +94,19 @@ def _download_wheels(pyproject: str, lock: str) -> Path:
 
 
 def replace_python_script() -> str:
-    """Return a script that replaces a host's Python 3.11 with 3.13, as an upgrade of the distribution does.
+    """Return a script that replaces a host's Python 3.11 with 3.15, as an upgrade of the distribution does.
 
     Debian 12 has only one Python, so the new one is conda-forge's. Needs micromamba.
     """
 
     def create(prefix: Path) -> None:
         prefix.rmdir()
-        command = ["micromamba", "create", "--quiet", "--yes", "-c", "conda-forge", "-p", str(prefix), "python=3.13"]
+        command = ["micromamba", "create", "--quiet", "--yes", "-c", "conda-forge", "-p", str(prefix), "python=3.15"]
         subprocess.run([*command, f"--relocate-prefix={MOUNT}/{prefix.stem}"], check=True)
         (prefix / "ssl/cert.pem").unlink()  # a distribution's Python trusts the system's certificate authorities
         (prefix / "ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
 
-    python = f"{MOUNT}/{_get_cached('python', '3.13, system CAs', create).name}/bin/python3.13"
+    python = f"{MOUNT}/{_get_cached('python', '3.15, system CAs', create).name}/bin/python3.15"
     return f"rm /usr/bin/python3.11 && ln -s -f {python} /usr/bin/python3"
 
 

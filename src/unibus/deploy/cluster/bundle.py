@@ -17,7 +17,7 @@ from unibus.deploy import release
 from unibus.deploy.pins import Pin
 from unibus.errors import InvalidInputError
 
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 ARCHITECTURES = ("x86_64", "aarch64")
 PLATFORMS = ("manylinux_2_28", "manylinux_2_17", "manylinux2014")
 SUMS = "SHA256SUMS"

@@ -1,5 +1,6 @@
 # Start with `make demo`, `make run` or `make test`. The other targets are for development.
-# Those three need Python >= 3.11 and make, and development needs Python 3.15. Everything else comes from requirements.lock into .venv.
+# The first three targets need Python >= 3.11 and make. The development tools need Python 3.15.
+# Everything else comes from requirements.lock into .venv.
 
 PYTHON ?= python3
 VENV := .venv

@@ -72,7 +72,7 @@ def build_release(version: str) -> Path:
     # The release's own lock fails instead of waiting for another worker.
     with FileLock(BUILDS / "workers.lock"), TemporaryDirectory() as source:
         subprocess.run(["tar", "-x"], input=export.stdout, cwd=source, check=True)  # noqa: S607 - on PATH
-        # The pins of an old release have no wheels for a Python that appeared later.
+        # The pins of an old release may have no wheels for a Python that appeared later.
         build = ["/usr/bin/python3", "-S", "-m", "unibus.deploy.release", str(BUILDS)]
         output = subprocess.check_output(build, env=os.environ | {"PYTHONPATH": f"{source}/src"}, text=True)
     bin_dir = Path(output.strip(), "bin")

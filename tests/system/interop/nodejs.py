@@ -5,7 +5,7 @@ import shutil
 import subprocess
 
 MIN_NODE_VERSION = (26,)
-"""As in package.json."""
+"""The version that package.json requires."""
 
 
 def has_nodejs() -> bool:

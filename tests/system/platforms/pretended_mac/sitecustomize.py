@@ -71,7 +71,8 @@ def pretend() -> None:
             vars(module).pop(name, None)
     vars(sys).update(platform="darwin", executable=os.environ["PRETENDED_PYTHON"])
     vars(ctypes).update(CDLL=Library)
-    vars(os).update(killpg=killpg, process_cpu_count=os.cpu_count)  # as without sched_getaffinity
+    vars(os).update(killpg=killpg)
+    vars(os).update(process_cpu_count=os.cpu_count)  # Linux's version calls sched_getaffinity
     vars(resource).update(setrlimit=setrlimit)
     socket.socket.bind = bind  # type: ignore[method-assign, assignment]
     socket.socket.listen = listen  # type: ignore[method-assign, assignment]

@@ -48,4 +48,6 @@ fi
 
 pivot_root . mnt
 umount -l /mnt
-exec env -i container=other PATH=/usr/sbin:/usr/bin:/sbin:/bin /lib/systemd/systemd --unit=multi-user.target
+# As in Docker, a host may not reboot, set the clock, load modules or reach devices: the kernel is the real machine's.
+exec setpriv --bounding-set -sys_boot,-sys_time,-sys_module,-sys_rawio \
+	env -i container=other PATH=/usr/sbin:/usr/bin:/sbin:/bin /lib/systemd/systemd --unit=multi-user.target

@@ -1,5 +1,5 @@
 # A whole server if UNIBUS_DOMAIN or UNIBUS_PUBLIC_URL is set (docs/how-to/server.md),
-# or one node (docs/how-to/separate-components.md).
+# or one node (deploy/README.md).
 FROM caddy:2.11.9-alpine AS caddy
 
 FROM python:3.15-slim-bookworm AS base

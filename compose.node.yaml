@@ -1,4 +1,4 @@
-# One node, without the gateway and the web interface. See docs/how-to/separate-components.md.
+# One node, without the gateway and the web interface. See deploy/README.md.
 
 # By default, Compose names the volumes after this folder, and would start with empty ones once the folder is moved.
 name: >-

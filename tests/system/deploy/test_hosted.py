@@ -1,4 +1,4 @@
-"""Hosts users on a stock host, as docs/how-to/separate-components.md says. A phone has to join only once."""
+"""Hosts users on a stock host, as docs/how-to/server.md says. A phone has to join only once."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ from tests.system.ui.test_phone import PHONE, tap
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
-TEXT = (ROOT / "docs/how-to/separate-components.md").read_text()
+TEXT = (ROOT / "docs/how-to/server.md").read_text()
 RESET = "unibus --profile host ui hosted reset gran"
 ACCEPT = "unibus rollback accept"
 TIMEOUT = 180  # seconds; a restored node refuses requests for a minute
@@ -45,7 +45,7 @@ def set_up(server: Server) -> str:
     """Return the link. The added options answer the questions that a terminal would ask."""
     install_package(server)
     join, recovery, install, invite = GUIDE["Serve phones"]
-    for command in (*GUIDE["Set up a server"][:2], join, f"{recovery} --file code", f"{install} --on-bus-host"):
+    for command in (*GUIDE["Install the services"][:2], join, f"{recovery} --file code", f"{install} --on-bus-host"):
         server.as_alice(command)
     server.as_alice("unibus room create family && unibus send family before")
     return server.as_alice(f"{invite} --yes").strip()

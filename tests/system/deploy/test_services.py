@@ -1,4 +1,4 @@
-"""Installs, upgrades and restores all services from the package, as docs/how-to/separate-components.md says."""
+"""Installs, upgrades and restores all services from the package, as docs/how-to/server.md says."""
 
 import json
 import re
@@ -21,10 +21,11 @@ from tests.system.deploy.server import ADDRESS, ALLOW_SUDO, DOMAIN, NEW_ADDRESS,
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(2400)]
 
-GUIDE = parse_commands((ROOT / "docs/how-to/separate-components.md").read_text())
+_SEPARATE = (ROOT / "docs/how-to/server.md").read_text().partition("## Run the components separately")[2]
+GUIDE = parse_commands(_SEPARATE.replace("\n### ", "\n## "))
 BACKUPS = parse_commands((ROOT / "docs/how-to/backup-and-restore.md").read_text())
 RELEASES = "~/.local/share/unibus"
-SETUP = [command.partition(" --domain")[0] for command in GUIDE["Set up a server"]]
+SETUP = [command.partition(" --domain")[0] for command in GUIDE["Install the services"]]
 """The guide's commands, without Caddy."""
 SETUP[-1] += " --encrypt-to recipients.txt"  # there is no terminal to create a key on
 RESTIC = "export RESTIC_REPOSITORY=/opt/origin/restic RESTIC_PASSWORD_FILE=/etc/os-release"
@@ -162,7 +163,7 @@ def test_eight_commands_then_restore_on_a_new_host(two_hosts: Hosts, origin: Pat
     install_package(old)
     old.as_alice("rm -rf unibus first")
     assert "run unibus service install" in old.fail_as_alice("unibus service status")
-    commands = GUIDE["Set up a server"]
+    commands = GUIDE["Install the services"]
     assert " ".join(commands).count("unibus ") <= 8
     token = [old.as_alice(command) for command in commands[:-1]][2].strip()
     assert "pass --encrypt-to" in old.as_alice(f"! {commands[-1]} 2>&1")
@@ -249,7 +250,7 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
     assert "no previous release" in server.fail_as_alice("unibus service rollback")
 
     server.as_alice(f"cp first/*.whl {build_wheel(server, 'second', VERSION.format(98))} .")
-    server.as_alice(" && ".join(GUIDE["Upgrade"]))
+    server.as_alice(" && ".join(GUIDE["Upgrade the services"]))
     assert wait_for_release(server) != first
     assert "another process" in server.fail_as_alice(f"flock {RELEASES}/.lock unibus service rollback")
     server.as_alice("unibus send ops second && unibus service rollback")

@@ -102,7 +102,7 @@ def test_separate_services_move_to_one_address_and_are_restored(server: Server) 
         assert server.status(f"https://{DOMAIN}/healthz") == "200"
 
     install_package(server)
-    token = [server.as_alice(command) for command in GUIDE["Set up a server"][:4]][2].strip()
+    token = [server.as_alice(command) for command in GUIDE["Install the services"][:4]][2].strip()
     for command in (
         "service install backup --encrypt-to recipients.txt",
         "recovery new --file code",

@@ -44,7 +44,7 @@ def empty_engine() -> Iterator[None]:
 
 def read_recipe(guide: str, text: str) -> str:
     """Return the guide's block of code that contains `text`."""
-    page = (ROOT / "docs/how-to" / guide).read_text()
+    page = (ROOT / "docs" / guide).read_text()
     blocks: list[str] = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     (recipe,) = (block for block in blocks if text in block)
     return recipe.replace("home.example.org", DOMAIN)
@@ -96,7 +96,7 @@ def copy_backups(directory: Path) -> list[Path]:
 
 
 def test_docker_run_starts_a_whole_server(tmp_path: Path) -> None:
-    recipe = read_recipe("server.md", "docker run --detach")
+    recipe = read_recipe("how-to/server.md", "docker run --detach")
     run("sh", "-ec", recipe)
     wait_for_log(f"{ORIGIN}/#setup=")
     assert not execute("caddy", "version").startswith("2.6")
@@ -108,7 +108,7 @@ def test_docker_run_starts_a_whole_server(tmp_path: Path) -> None:
     wait_until(lambda: fetch("/readyz"), read_log)
     assert copy_backups(tmp_path)
     assert "no longer in" not in read_log()
-    run("env", "-C", tmp_path, "sh", "-c", read_recipe("proxy.md", "root.crt"))
+    run("env", "-C", tmp_path, "sh", "-c", read_recipe("reference/configuration.md", "root.crt"))
     assert fetch("/readyz", "--no-insecure", "--cacert", f"{tmp_path}/root.crt")
 
     remove()
@@ -154,8 +154,8 @@ def test_behind_traefik_as_another_user_with_a_bind_mount(tmp_path: Path) -> Non
     run("docker", "run", "--detach", *options, program, BASE_IMAGE, *traefik, "--global.checknewversion=false")
 
     compose_file = tmp_path / "compose.yaml"
-    compose_file.write_text(read_recipe("proxy.md", "traefik.enable"))
-    create_directory = read_recipe("proxy.md", "install -d").removeprefix("sudo ")
+    compose_file.write_text(read_recipe("how-to/proxy.md", "traefik.enable"))
+    create_directory = read_recipe("how-to/proxy.md", "install -d").removeprefix("sudo ")
     run("env", "-C", tmp_path, "sh", "-c", create_directory)
     run("docker-compose", f"--file={compose_file}", "up", "--detach")
     wait_for_log("#setup=")

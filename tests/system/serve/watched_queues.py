@@ -17,7 +17,7 @@ from tests.support.server import Server
 from unibus import AlertState, Client, Room, connect
 from unibus.apps.queue_watch import CONFIRM_TIME, POLL_INTERVAL
 
-GUIDE = (ROOT / "docs" / "how-to" / "watch-jobs.md").read_text()
+GUIDE = (ROOT / "docs" / "how-to" / "queues.md").read_text().partition("## Be paged for failed and late jobs")[2]
 TIMEOUT = 180.0  # seconds
 LATE = 3  # seconds
 FAILED_TITLE = "Jobs have failed in jobs"

@@ -352,7 +352,8 @@ def test_missed_timer_waits_for_the_bus_and_a_stopped_worker_finishes_the_job(ho
         systemctl --user daemon-reload && systemctl --user stop {UNIT}
     """)
     guide = parse_commands((ROOT / "docs/how-to/queues.md").read_text())["Run a job on a schedule"]
-    host.shell("\n".join(command for command in guide if "loginctl" not in command))  # there is no logind
+    install, enable, _linger, _cron_line = guide  # there is no logind
+    host.shell(f"{install}\n{enable}")
     wait_until(lambda: manager.show(report, "ActiveState") == "activating", "the timer")
     host.unibus("whoami", check=False)  # as long as the service's first attempt
     host.systemctl("start", UNIT)

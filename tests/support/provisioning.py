@@ -1,4 +1,4 @@
-"""Follows the guide "Provision machines", on any kind of machines."""
+"""Follows the guide "Provision and maintain a fleet", on any kind of machines."""
 
 import json
 import re
@@ -32,8 +32,8 @@ class Fleet(Protocol):
 
 
 def follow_guide(fleet: Fleet) -> None:
-    """Run every block of the guide, and check what the guide promises."""
-    text = GUIDE.read_text().replace("http://192.168.1.20:8470", fleet.url)
+    """Run every block before the section on upgrades, and check what the guide promises."""
+    text = GUIDE.read_text().partition("## Upgrade without SSH")[0].replace("http://192.168.1.20:8470", fleet.url)
     blocks = re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     provision_listing, provision, deliver, save, job, obey_listing, install, command, retire = blocks
     assert provision_listing == (EXAMPLES / "provision.sh").read_text()

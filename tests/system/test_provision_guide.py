@@ -1,4 +1,4 @@
-"""Follows the guide "Provision machines", with a directory in place of each machine."""
+"""Follows the guide "Provision and maintain a fleet", with a directory in place of each machine."""
 
 import shutil
 import subprocess

@@ -1,4 +1,4 @@
-"""Follows the guide "Provision machines" on stock hosts, with real SSH, systemd and a read-only filesystem."""
+"""Follows docs/how-to/provision.md on stock hosts, with real SSH, systemd and a read-only filesystem."""
 
 import shlex
 from pathlib import Path

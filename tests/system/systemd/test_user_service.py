@@ -433,12 +433,11 @@ def test_job_cannot_stop_its_own_worker(host: ServiceHost) -> None:
 
 
 def test_fleet_is_upgraded_and_moved_without_ssh(host: ServiceHost) -> None:
-    """Follows "Upgrade and move a fleet". The node moves to another port, and alice has a home of her own."""
+    """Follows "Upgrade without SSH". The node moves to another port, and alice has a home of her own."""
     old, new = (f"https://{HOST_ADDRESS}:{port}" for port in (8470, 8471))
-    guide = (ROOT / "docs/how-to/maintain-a-fleet.md").read_text()
+    guide = (ROOT / "docs/how-to/provision.md").read_text().partition("## Upgrade without SSH")[2]
     guide = guide.replace("https://192.168.1.20:8470", old).replace("https://192.168.1.30:8470", new)
-    maintain, upgrade, install, send_wheel, send_both, send_new = re.findall(r"(?ms)^```sh\n(.*?)^```$", guide)
-    assert [maintain, upgrade] == [(ROOT / f"examples/fleet/{name}.sh").read_text() for name in ("maintain", "upgrade")]
+    install, send_wheel, send_both, send_new = re.findall(r"(?ms)^```sh\n(.*?)^```$", guide)
 
     def as_alice(script: str) -> str:
         return host.shell(f"mkdir -p ~/alice && cd ~/alice && HOME=$PWD\n{script}")

@@ -432,7 +432,7 @@ def _check_outside(services: Iterable[Service]) -> None:
         if host.is_inside(service.enabled_unit):
             raise ConstraintError(
                 f"this command runs inside {service.unit}, which it would stop: "
-                "start the command with systemd-run --user, without --wait or --scope (docs/how-to/maintain-a-fleet.md)"
+                "start the command with systemd-run --user, without --wait or --scope (docs/how-to/provision.md)"
             )
 
 

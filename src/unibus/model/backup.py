@@ -144,7 +144,7 @@ def read_line(text: bytes) -> ManifestLine:
     """Parse one manifest line.
 
     Raises:
-        BackupInvalidError: The line is malformed or from an older version.
+        BackupInvalidError: The line is malformed, or is a header with a version below `FORMAT_VERSION`.
         UpgradeRequiredError: It is the header of a newer version.
     """
     try:

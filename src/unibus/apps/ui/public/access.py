@@ -36,7 +36,7 @@ from unibus.errors import KeyStoreError, NotFoundError, UnibusError
 COOKIE = "__Host-unibus"  # with this prefix, a sibling subdomain cannot set it
 # A cookie of http://localhost would go to every port, so there the page stores the token, and sends it as a bearer.
 SESSION_HEADER = "Unibus-Session"
-STORED_COOKIE = "unibus"  # a browser may still have its token in this cookie, which `resume` moves to the page
+STORED_COOKIE = "unibus"  # `resume` moves a token that a browser has stored in this cookie to the page
 PAGE_HEADER = "X-Requested-With"  # no other origin can send it, even one that gets the cookie sent along
 ATTEMPT_RATE = 0.1  # per second: codes by address, subscriptions and phone checks by browser, uses by invite link
 ATTEMPT_BURST = 10

@@ -8,9 +8,9 @@ MIN_SOFT_LIMIT = 256 * 2**20
 GO_THREADS = 8
 """nats-server's `GOMAXPROCS`, however many cores the machine has.
 
-The value comes from measurements with readers of old history in a store of 23 GB. With two threads, nats-server grew to
-2.4 times its soft limit, and was killed. With eight, nats-server stayed below 1.5 times the limit.
-See docs/explanation/design/storage.md.
+With two threads, a reader of a room that has a frame in every block of a large store makes nats-server grow to 2.4
+times its soft limit. Go's collector then keeps the loaded blocks for many cycles, for an unknown reason. With eight
+threads, nats-server stays below 1.5 times the limit.
 """
 _BYTES = re.compile(r"^(\d+)$", re.MULTILINE)  # a file without a limit contains "max"
 _INHERITED_BYTES = re.compile(r"^hierarchical_memory_limit (\d+)$", re.MULTILINE)

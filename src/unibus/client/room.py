@@ -62,7 +62,7 @@ lazy from unibus.client._queues.log import QueueLog
 lazy from unibus.client._queues.overview import QueueOverview
 lazy from unibus.client._queues.queue import Queue
 lazy from unibus.client._reading.cursor import RewindRange
-lazy from unibus.client._reading.history import read_page
+lazy from unibus.client._reading.history import measure_messages_per_frame, read_page
 lazy from unibus.client._reading.latest import LatestReader
 lazy from unibus.client._reading.losses import LossReporter
 lazy from unibus.client._reading.reader import RoomReader
@@ -91,6 +91,7 @@ class Room:
         self._log = session.log
         self._outbox = session.outbox
         self._sync_output: Callable[[], None] | None = None
+        self._messages_per_frame = 1.0  # in the last page of `history`
 
     @cached_property
     def _blobs(self) -> RoomBlobs:
@@ -423,7 +424,10 @@ class Room:
             you can continue the search with `before`.
         """
         position = None if before is None else to_position(before)
-        return await read_page(self.id, self._open_reader, limit, position, on_rejected or log_rejection, max_bytes)
+        report = on_rejected or log_rejection
+        page = await read_page(self.id, self._open_reader, limit, position, report, max_bytes, self._messages_per_frame)
+        self._messages_per_frame = measure_messages_per_frame(page)
+        return page
 
     async def latest(self, *, on_rejected: Callable[[RejectedFrame], None] | None = None) -> dict[str, Message]:
         """Fetch each current member's most recent message, however old it is. Provisional.

@@ -2,7 +2,8 @@
 
 The node cannot see how many messages an encrypted frame holds, so it rewinds by a number of frames. If the frames hold
 too few messages, the read starts again further back. A page thus always comes from one forward pass, and gets the same
-order, gap and replay checks as any other read.
+order, gap and replay checks as any other read. A caller that pages backwards starts with about as many frames as its
+last page needed.
 
 *Hidden* messages, which have a `kind`, do not count towards a page, so a flood of them could make the search very long.
 Each sender therefore has a budget for hidden messages. Once a sender exceeds the budget, the search skips each of the
@@ -13,6 +14,7 @@ a message: callers take an empty page for an empty room, and would process the w
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, aclosing
+from math import ceil
 
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.reader import RoomReader
@@ -27,6 +29,7 @@ HIDDEN_BUDGET = 1000  # messages with a `kind` per sender, plus 10 for each requ
 _QUEUE_EVENT_COST = 1 / 50  # ordinary queues have long runs of events
 _BYTES_PER_MESSAGE = 16 * 1024  # downloading this much counts as one more message
 _GROWTH = 4
+_FRAMES_MARGIN = 1.5  # the previous page's frames may have been fuller
 
 
 class _HiddenMessages:
@@ -66,14 +69,16 @@ async def read_page(
     before: Position | None,
     on_rejected: Callable[[RejectedFrame], None],
     max_bytes: int,
+    messages_per_frame: float,
 ) -> list[Message]:
-    """Return the last `limit` messages before a position; see `Room.history`."""
+    """Return the last `limit` messages before a position. `messages_per_frame` is a guess that affects only speed."""
     if not 1 <= limit <= MAX_NUMBER:
         raise InvalidInputError(f"limit must be between 1 and {MAX_NUMBER}, got {limit}")
     # The frame of `before` is read again, which reveals a gap between two pages.
     start = through = None if before is None else before.sequence
-    frames = limit if before is None else limit + 1
-    size = frames * EXPECTED_MESSAGE_BYTES
+    usual_frames = limit if before is None else limit + 1
+    frames = usual_frames if before is None else min(limit, ceil(_FRAMES_MARGIN * limit / messages_per_frame)) + 1
+    size = usual_frames * EXPECTED_MESSAGE_BYTES
     hidden = _HiddenMessages(room, HIDDEN_BUDGET + 10 * limit)
     while True:
         page = deque[Message]()
@@ -96,7 +101,7 @@ async def read_page(
         # The node ignores `size` when asked for many frames. With `max_bytes`, therefore, ask for more frames only if
         # this pass read less than `size`.
         has_enough_frames = max_bytes and bytes_read >= size
-        frames *= 1 if has_enough_frames else _GROWTH
+        frames = max(frames * (1 if has_enough_frames else _GROWTH), usual_frames)
         size *= _GROWTH
         is_full = len(page) == limit or 0 < max_bytes <= page_bytes
         if is_full or not start or (page and max(hidden.spent.values(), default=0) > 2 * hidden.budget):
@@ -107,3 +112,8 @@ async def read_page(
     for rejection in (item for item in (*hidden.reports.values(), *rejections) if item.sequence >= first):
         on_rejected(rejection)
     return list(page)
+
+
+def measure_messages_per_frame(page: Sequence[Message]) -> float:
+    """Return how many of a page's messages share a frame on average, or 1 for an empty page."""
+    return len(page) / len({message.position.sequence for message in page}) if page else 1.0

@@ -18,6 +18,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of, session_of
 from unibus import Client, Event, Message, RejectedFrame, Room
 from unibus._errors import FrameInvalidError
+from unibus.client._reading import reader
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.client._sending.idempotency import KEY_LIFETIME, RECENT_MESSAGES
 from unibus.client.messages import StartPosition
@@ -279,3 +280,18 @@ async def test_open_items_reads_a_large_frame_in_one_piece(room: Room) -> None:
         items = await room.open_items()
     assert [int(state.message.text) for state in items.alerts.values()] == list(range(0, 4000, 250))
     assert history.call_count <= 3
+
+
+async def test_paging_reads_little_more_than_it_returns(room: Room) -> None:
+    sent = [await room.send("alone") for _ in range(12)]
+    for _ in range(12):
+        sent += await asyncio.gather(*[room.send_nowait("together") for _ in range(10)])
+    newest = await room.history(20)
+    with patch.object(reader, "iter_frame_messages", wraps=reader.iter_frame_messages) as unpack:
+        messages = await room.history(20, newest[0].position) + newest
+    assert unpack.call_count <= 4
+
+    while page := await room.history(20, messages[0].position):
+        assert len(page) == min(20, len(sent) - len(messages))
+        messages = page + messages
+    assert [message.position for message in messages] == sent

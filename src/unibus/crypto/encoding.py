@@ -12,6 +12,8 @@ from unibus._util.json_shape import is_nested_deeper
 from unibus.errors import InvalidInputError
 
 MAX_JSON_DEPTH = 32
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+_LONG_INTEGER = b"0" * 309  # the largest double has this many digits
 
 
 def b64u(data: bytes) -> str:
@@ -48,8 +50,10 @@ def dump_json(value: object) -> bytes:
 
 def load_json(data: bytes | str, *, max_depth: int = MAX_JSON_DEPTH, big_integers: bool = False) -> object:
     """Parse JSON, rejecting duplicate keys, numbers beyond a double, invalid UTF-8 and nesting beyond `max_depth`."""
-    decoder = _BIG_INTEGER_DECODER if big_integers else _DECODER
-    return _decode(decoder, data.encode(errors="surrogatepass") if isinstance(data, str) else data, max_depth)
+    encoded = data.encode(errors="surrogatepass") if isinstance(data, str) else data
+    # Checking an integer takes far longer than parsing it, and only a very long integer can fail the check.
+    checks_integers = not big_integers and _LONG_INTEGER in encoded.translate(_DIGITS_TO_ZERO)
+    return _decode(_DECODER if checks_integers else _BIG_INTEGER_DECODER, encoded, max_depth)
 
 
 def load_signed_json(data: bytes) -> object:

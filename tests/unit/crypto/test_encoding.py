@@ -136,3 +136,10 @@ def test_encoders_match_stdlib() -> None:
 
 def test_an_application_may_use_big_integers() -> None:
     assert load_json(dump_json(2**2048), big_integers=True) == 2**2048
+
+
+def test_integers_end_at_the_largest_double() -> None:
+    assert load_json(f'[{10**308},"{"9" * 400}"]') == [10**308, "9" * 400]
+    for number in (2 * 10**308, -2 * 10**308):
+        with pytest.raises(InvalidInputError, match="out of range"):
+            load_json(f"[1,{number}]")

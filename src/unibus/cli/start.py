@@ -23,7 +23,7 @@ def daemon() -> None:
     """Run `unibus-membershipd`."""
     if not NODE_SUPPORTED:
         sys.exit("unibus-membershipd: this needs 64-bit Linux or macOS: run it there, or in a container")
-    _run("unibus.server.daemon.main")
+    _run("unibus.server.daemon.__main__")
 
 
 def exit_on_interrupt() -> AbstractContextManager[None]:

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-import segno
+lazy import segno
 
 from unibus import Client, Device
 from unibus._facade import is_local, parse_urls, read_token

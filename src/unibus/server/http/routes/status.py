@@ -4,7 +4,7 @@ from functools import cache
 from importlib.resources import files
 
 from aiohttp import hdrs, web
-from jinja2 import Environment, StrictUndefined, Template
+lazy from jinja2 import Environment, StrictUndefined, Template  # 2 MB, for a page that few nodes ever serve
 
 from unibus._util.durations import format_duration
 from unibus.model.api.health import Health
@@ -57,7 +57,6 @@ def render_status(health: Health) -> str:
 
 @cache
 def _load_template() -> Template:
-
     environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True)
     environment.filters.update(size=format_size, pluralize=pluralize, duration=format_duration)
     return environment.from_string((files("unibus.server.http.routes") / "status.html").read_text("utf-8"))

@@ -99,7 +99,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
 
     cpu = sum(unread[name].cpu_percent for name in parts)
     memory = sum(unread[name].memory_mb for name in parts)
-    metrics = Metric("all parts: CPU", "% of a core", REPORTED), Metric("all parts: memory", "MB", REPORTED)
+    metrics = Metric("all parts: CPU", "% of a core", REPORTED), Metric("all parts: memory", "MB", "< 341")
     variants = [measured("unibus", [cpu, memory])]
     if usage := unread.get("ntfy"):
         variants.append(measured("ntfy", [usage.cpu_percent, usage.memory_mb], REPORTED, REPORTED))

@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from typing import Literal, NamedTuple
 from weakref import WeakSet
 
+from cachetools import LRUCache
+
 from unibus._errors import StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus.crypto.encoding import load_json
@@ -43,6 +45,7 @@ LONG_TERM_BURST = 1000
 """Rejections that are audited for one actor before `LONG_TERM_RATE` applies."""
 LONG_TERM_RATE = 1 / 3600
 """Audited rejections per second and actor: entries are never deleted, and a forgotten program can retry for years."""
+_MAX_CACHED_NAMES = 10_000
 
 Outcome = Literal["ok", "rejected"]
 
@@ -75,6 +78,7 @@ class AuditLog:
         self._long_term_limit = TokenBuckets(LONG_TERM_RATE, LONG_TERM_BURST, MAX_ACTORS)
         # A service and the HTTP layer may both report the same error.
         self._recorded_errors: WeakSet[UnibusError] = WeakSet()
+        self._room_names: LRUCache[str, str] = LRUCache(_MAX_CACHED_NAMES)  # by id; a room is never renamed
         self._write_tasks: set[asyncio.Task[None]] = set()
         self._appended: asyncio.Event | None = None
         """Set when an entry is written. Only created if a reader is waiting."""
@@ -153,13 +157,19 @@ class AuditLog:
     async def add_room_names(self, entries: list[AuditEntry]) -> list[AuditEntry]:
         """Return the entries with the detail `room_name` in each that is about a room. Only members know it by id."""
         rooms = list(map(_find_room, entries))
-        names = {room: await read_room_name(self._store, room) for room in set(rooms) if room}
+        names = {room: await self._find_room_name(room) for room in set(rooms) if room}
         return [
             entry.model_copy(update={"details": entry.details | {"room_name": names[room]}})
             if room and names[room]
             else entry
             for entry, room in zip(entries, rooms, strict=True)
         ]
+
+    async def _find_room_name(self, room: str) -> str | None:
+        name = self._room_names.get(room) or await read_room_name(self._store, room)
+        if name:
+            self._room_names[room] = name
+        return name
 
     async def wait(self, after: int, timeout: float) -> None:
         """Wait up to `timeout` seconds for an entry with a number above `after`."""

@@ -1,7 +1,7 @@
 """Thousands of machines in one process. A real client needs about 100 MB, so these clients keep and verify no logs.
 
-They use the real client's HTTP session, NATS connection and backoff, so they cost a node about the same. An attempt to
-connect has no overall timeout, because clients that share one busy event loop would all miss it.
+They use the real client's HTTP session and connection manager, with its timeouts and backoff, so they cost a node about
+the same.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from typing import cast
 
 from nats.errors import Error as NatsError
 
@@ -20,11 +21,12 @@ from bench.fleet.store import Sender
 from unibus import UnibusError
 from unibus._util.tasks import backoff_delays, cancel_tasks, for_each
 from unibus.client._http.api import ControlApi
-from unibus.client._nats.connection import BrokerConnection, open_connection
-from unibus.client._nats.dialer import nats_addresses
+from unibus.client._logs.follower import LogFollower
+from unibus.client._nats.dialer import BrokerLocator, NatsAddress, nats_addresses
+from unibus.client._nats.manager import ConnectionManager, RoomAccess
 from unibus.client._sending.outbox import ACK_TIMEOUT, SEND_TIMEOUT
 from unibus.crypto.identity import IdentityKeys
-from unibus.model.records import Head
+from unibus.model.records import DIRECTORY, Head
 
 CONCURRENT_LOGINS = 20
 _OUTAGE_ERRORS = (NatsError, OSError, UnibusError)
@@ -41,75 +43,108 @@ class Machine:
     sender: Sender
 
 
-class LightClient:
-    """Keeps one machine connected. `ready_at` is the monotonic time at which it last connected and checked its logs."""
+class _Locator:
+    """Stands in for the `BrokerLocator` of a client with one node and no state file."""
 
-    def __init__(self, url: str, machine: Machine) -> None:
-        self.ready_at = -math.inf
-        self._machine = machine
-        self._api = ControlApi(url, machine.identity.signing, time.time)
-        self._api.bus = machine.bus
-        self._connection: BrokerConnection | None = None
-        self._connected = asyncio.Event()
+    node_count = 1
 
-    async def run(self) -> None:
-        await self._api.open()
-        try:
-            while True:
-                await self._use(await self._connect_with_backoff())
-        finally:
-            await self._api.close()
+    def __init__(self, api: ControlApi) -> None:
+        self._api = api
 
-    async def _connect_with_backoff(self) -> BrokerConnection:
-        backoff = backoff_delays()
-        while True:
-            await asyncio.sleep(next(backoff))
-            with suppress(*_OUTAGE_ERRORS):
-                return await self._connect()
-
-    async def _connect(self) -> BrokerConnection:
+    async def locate(self) -> list[NatsAddress]:
         node, view = await self._api.locate()
-        address = nats_addresses(node, view, None, node_ca=await self._api.get_ca(node))[0]
-        identity = self._machine.identity
-        login = identity.nats_login(self._machine.bus, identity.device.nkey)
-        rooms = frozenset([self._machine.room])
-        return await open_connection(
-            login, address.url, address.tls, rooms=rooms, writable_rooms=rooms, on_event=lambda _: None
-        )
+        return nats_addresses(node, view, None, node_ca=await self._api.get_ca(node))
 
-    async def _use(self, connection: BrokerConnection) -> None:
-        """Offer `connection` to `send` until the connection closes."""
-        self._connection = connection
-        self._connected.set()
-        catch_up = asyncio.create_task(self._catch_up())
-        try:
-            await connection.closed.wait()
-        finally:
-            self._connected.clear()
-            await cancel_tasks(catch_up)
-            await connection.close()
+    def demote_node(self) -> None:
+        pass
 
-    async def _catch_up(self) -> None:
+    def record_fallback(self, _address: NatsAddress) -> None:
+        pass
+
+
+class _Logs:
+    """Stands in for `RoomAccess` and `LogFollower`, and makes their requests.
+
+    Attributes:
+        checked_at: The monotonic time at which the logs were last fetched after a login.
+    """
+
+    early_rooms = ()
+
+    def __init__(self, api: ControlApi, heads: Mapping[str, Head]) -> None:
+        self.checked_at = -math.inf
+        self._api = api
+        self._heads = heads
+        self._task: asyncio.Task[None] | None = None
+
+    def may_subscribe(self, _room: str) -> bool:
+        return True
+
+    may_write = may_subscribe
+
+    def on_announcement(self, _announcement: object) -> None:
+        pass
+
+    async def check_login(self) -> None:
+        await self._fetch(DIRECTORY)
+
+    def catch_up(self) -> None:
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._fetch_all())
+
+    async def close(self) -> None:
+        await cancel_tasks(self._task)
+
+    async def _fetch_all(self) -> None:
         for delay in backoff_delays():
             with suppress(UnibusError):
-                await asyncio.gather(
-                    *(self._api.get_records(name, head.sequence) for name, head in self._machine.heads.items())
-                )
-                self.ready_at = time.monotonic()
+                await for_each(self._fetch, self._heads, len(self._heads))
+                self.checked_at = time.monotonic()
                 return
             await asyncio.sleep(delay)
 
-    async def wait_connected(self) -> BrokerConnection:
-        await self._connected.wait()
-        assert self._connection is not None
-        return self._connection
+    async def _fetch(self, name: str) -> None:
+        await self._api.get_records(name, self._heads[name].sequence)
+
+
+class LightClient:
+    """Keeps one machine connected, from `open` until `close`."""
+
+    def __init__(self, url: str, machine: Machine) -> None:
+        identity = machine.identity
+        self._machine = machine
+        self._api = ControlApi(url, identity.signing, time.time)
+        self._api.bus = machine.bus
+        self._logs = _Logs(self._api, machine.heads)
+        self._connections = ConnectionManager(
+            identity.nats_login(machine.bus, identity.device.nkey),
+            cast("BrokerLocator", _Locator(self._api)),
+            cast("RoomAccess", self._logs),
+            cast("LogFollower", self._logs),
+            warn_after=SEND_TIMEOUT,
+        )
+        self._connections.add_room(machine.room)
+
+    @property
+    def ready_at(self) -> float:
+        """The monotonic time at which the machine last connected and checked its logs."""
+        return self._logs.checked_at
+
+    async def open(self) -> None:
+        await self._api.open()
+        await self._connections.acquire(self._machine.room)
+
+    async def close(self) -> None:
+        await self._connections.close()
+        await self._logs.close()
+        await self._api.close()
 
     async def send(self) -> None:
         """Send one report until it is acknowledged, or raise `TimeoutError`."""
         _, subject, frame = self._machine.sender.build_frame(time.time())
         async with asyncio.timeout(SEND_TIMEOUT):
             for delay in backoff_delays():
-                connection = await self.wait_connected()
+                connection = await self._connections.acquire(self._machine.room)
                 with suppress(*_OUTAGE_ERRORS):
                     if "seq" in json.loads(await connection.request(subject, frame, ACK_TIMEOUT)):
                         return
@@ -130,8 +165,8 @@ async def run_machines(
     sends: dict[LightClient, asyncio.Task[None]] = {}
 
     async def connect(client: LightClient) -> None:
-        stack.push_async_callback(cancel_tasks, asyncio.create_task(client.run()))
-        await asyncio.wait_for(client.wait_connected(), SEND_TIMEOUT)
+        stack.push_async_callback(client.close)
+        await asyncio.wait_for(client.open(), SEND_TIMEOUT)
 
     async def send(client: LightClient) -> None:
         try:

@@ -162,13 +162,14 @@ class OneUnit:
         return UnitState("active" if self.process.poll() is None else "activating", invocation=str(self.process.pid))
 
 
-def add_release(root: Path, name: str, bin_dir: Path) -> Path:
+def add_release(root: Path, name: str, bin_dir: Path, machine: CliUser) -> Path:
     path = root / "releases" / name
     templates = path / "lib/python3/site-packages/unibus/_source/deploy"
     shutil.copytree(ROOT / "deploy", templates)
     (path / "bin").mkdir()
     (path / "bin/python").write_text(f'#!/bin/sh\nexec {bin_dir}/python "$@"\n')
     (path / "bin/python").chmod(0o700)
+    (path / "bin/unibus").symlink_to(machine.program)
     (path / "complete").touch()
     return path
 
@@ -178,9 +179,9 @@ def test_machine_whose_upgrade_cannot_connect_goes_back(
 ) -> None:
     data_dir = tmp_path / "data"
     root = tmp_path / "services"
-    old_release = add_release(root, "0.9.0-0123456789ab-012345", old)
-    new_release = add_release(root, "1.0.0-0123456789ab-012345", UNIBUS.parent)
     old_machine = lan.user("machine", program=old / "unibus")
+    old_release = add_release(root, "0.9.0-0123456789ab-012345", old, old_machine)
+    new_release = add_release(root, "1.0.0-0123456789ab-012345", UNIBUS.parent, lan.user("machine"))
     admin = lan.user("admin", "node", program=old / "unibus")
     worker = ("work", ROOM, *QUEUE, "--", "tr", "a-z", "A-Z")
     systemd = OneUnit(root, {old_release: old_machine, new_release: lan.user("machine")}, worker)
@@ -209,3 +210,33 @@ def test_machine_whose_upgrade_cannot_connect_goes_back(
         manager.upgrade(None)
         assert release.find(root) == new_release
         run_job(admin, "upgraded")
+
+
+def test_machine_with_only_a_backup_goes_back(
+    old: Path, lan: Lan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data_dir = tmp_path / "data"
+    root = tmp_path / "services"
+    old_machine = lan.user("machine", program=old / "unibus")
+    old_release = add_release(root, "0.9.0-0123456789ab-012345", old, old_machine)
+    new_release = add_release(root, "1.0.0-0123456789ab-012345", UNIBUS.parent, lan.user("machine"))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.setattr(host, "environment", lambda: old_machine.environment)
+    monkeypatch.setattr(host, "systemctl", lambda *_: "")
+    monkeypatch.setattr(host, "try_systemctl", lambda *_: True)
+    monkeypatch.setattr(host, "show", lambda _: UnitState("active"))  # a timer stays active on any release
+    monkeypatch.setattr(host, "WATCH_SECONDS", 0)
+    release.set_link(root, release.CURRENT, old_release)
+    manager = ServiceManager(root, print)
+    monkeypatch.setattr(manager, "_build", lambda _: new_release)
+    manager.services["backup"] = Service("backup", "backup", "default", digest="installed")
+
+    with lan.run_node(data_dir, daemon=old / "unibus-membershipd"):
+        create_bus(old_machine, data_dir)
+        with pytest.raises(StartupError, match=f"went back to {old_release.name}.*upgrade the node"):
+            manager.upgrade(None)
+        assert release.find(root) == old_release
+
+    with lan.run_node(data_dir):  # no admin has confirmed the key yet, which must not stop a known machine
+        manager.upgrade(None)
+        assert release.find(root) == new_release

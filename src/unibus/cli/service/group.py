@@ -151,8 +151,8 @@ def upgrade(cli: CliContext, wheel: Path | None) -> None:
     """Move all services to a new release.
 
     The new release is WHEEL, or by default the version that runs this command. The new release is built beside the
-    current release. If a service that worked before fails within 30 s of the upgrade, all services go back to the
-    previous release.
+    current release. If a service that worked before fails within 30 s of the upgrade, or can connect only with the
+    previous release, all services go back to the previous release.
 
     If the release needs a newer Python, the command finds an installed one, or changes nothing. The command also
     repairs the services after Python was replaced. If the command is interrupted, run it again.

@@ -62,10 +62,14 @@ class UnitState:
         return self.state == "active" and self.status.startswith("http") and not blocking
 
 
-def run(*command: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a command and capture its output. A missing program has status 127."""
+def run(
+    *command: str | Path, stdin: str = "", environment: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
+    """Run a command with `env`, and capture its output. A missing program has status 127."""
     arguments = ["env", *map(str, command)]
-    return subprocess.run(arguments, input=stdin, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603 - no shell
+    return subprocess.run(  # noqa: S603 - no shell
+        arguments, input=stdin, env=environment, capture_output=True, text=True, errors="replace", check=False
+    )
 
 
 def environment() -> Mapping[str, str]:

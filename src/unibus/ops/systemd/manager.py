@@ -21,6 +21,7 @@ from unibus.deploy import release
 from unibus.errors import ConstraintError, InvalidInputError
 from unibus.ops.systemd import caddy, host, settings, units, whole_server
 from unibus.ops.systemd.installation import Installation
+from unibus.ops.systemd.probe import find_connection_problem
 from unibus.ops.systemd.units import KINDS, NODE_UNIT, REPLACED_BY_SERVER, Service
 
 _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
@@ -285,6 +286,7 @@ class ServiceManager(Installation):
             self._restart(self.services.values())
             if fallback:
                 self._watch(degraded=degraded)
+                self._check_connections(new, fallback)
         except StartupError as error:
             if not fallback:
                 raise
@@ -315,6 +317,16 @@ class ServiceManager(Installation):
                         if problem.state == "down":
                             failure = f"reports that {problem}"
                             raise StartupError(self._report_failure(service, first.invocation, failure))
+
+    def _check_connections(self, new: Path, old: Path) -> None:
+        """Raise StartupError if a service can connect only with the `old` release. An outage affects both releases."""
+        for service in self.services.values():
+            if service.is_central or service.was_failing or host.show(service.enabled_unit).state == "inactive":
+                continue
+            probe = partial(find_connection_problem, service=service, settings_paths=self.list_settings_paths(service))
+            # The new release gets a second try, because an outage may have ended before the old release's try.
+            if probe(new) and not probe(old) and (problem := probe(new)):
+                raise StartupError(f"{service.unit} cannot connect: {sanitize(problem)}")
 
     def _report_failure(self, service: Service, invocation: str, problem: str) -> str:
         """Report the last log lines of a failed run, which show the exception, and return an error message."""

@@ -80,6 +80,21 @@ def find_missing_network_variables(text: str, environment: Mapping[str, str]) ->
     return sorted(name for name in in_shell if not re.search(rf"(?mi)^\s*{name}\s*=", text))
 
 
+def strip_shell_settings(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a shell's `environment` without the variables that a service gets only from its settings files."""
+    return {
+        name: value
+        for name, value in environment.items()
+        if not name.startswith(PREFIX) and name.upper() not in _NETWORK_VARIABLES
+    }
+
+
+def read_variables(text: str) -> dict[str, str]:
+    """Return the variables that the settings file `text` sets."""
+    matches = (_ASSIGNMENT.fullmatch(line.strip()) for line in text.replace("\\\n", "").splitlines())
+    return {match[1]: match[2].strip().strip("\"'") for match in matches if match}
+
+
 def read_setting(text: str, name: str) -> str:
     """Return the value of the variable `name` in the settings file `text`, or "" if it is not set."""
     match = re.search(rf"(?m)^\s*{name}\s*=(.*)", text)

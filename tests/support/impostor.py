@@ -48,7 +48,7 @@ class Impostor:
     Attributes:
         records: The directory that it serves.
         relay_to: If set, the node's address, to which it passes each signed request unchanged.
-        requests: The target and the headers of each request.
+        requests: The target, the headers and the body of each request.
         relayed: The node's status and response for each request that was passed on.
     """
 
@@ -63,7 +63,7 @@ class Impostor:
         self.relayed: list[tuple[int, str]] = []
 
     async def handle(self, request: web.Request) -> web.Response:
-        self.requests.append(f"{request.method} {request.path_qs} {dict(request.headers)}")
+        self.requests.append(f"{request.method} {request.path_qs} {dict(request.headers)} {await request.text()}")
         if request.path == "/v1/ca":
             return web.Response(body=self.pem)
         if request.path == "/v1/bus":

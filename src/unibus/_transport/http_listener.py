@@ -23,6 +23,7 @@ from aiohttp.typedefs import Handler
 
 from unibus._errors import StartupError
 from unibus._transport.connection_limit import Admission, ConnectionLimiter, MemoryBudget
+from unibus._transport.handshake_queue import HandshakeQueue
 from unibus._transport.tls_transport import TlsTransport
 from unibus._util.rate_limit import address_key
 
@@ -97,6 +98,7 @@ class Listener:
         self.connection_key = connection_key
         self.connections = ConnectionLimiter(limits.connections, clock)
         self.memory = MemoryBudget()
+        self.handshakes = HandshakeQueue()
 
     async def _close_unless_reusable(self, request: web.Request, response: web.StreamResponse) -> None:
         if not (self._keep_alive and _has_plain_framing(request)):
@@ -187,6 +189,7 @@ class Connection(web.RequestHandler):
         self._listener = listener
         self._tls: TlsTransport | None = None
         self._may_start_tls = listener.tls_optional
+        self._queued_input: bytearray | None = None  # what arrives before the handshake's turn
         self.peer: str | None = None
         self._address: str | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -225,6 +228,7 @@ class Connection(web.RequestHandler):
     def _start_tls(self) -> None:
         self._tls = TlsTransport(cast("asyncio.Transport", self.transport), cast("ssl.SSLContext", self._listener.tls))
         self.transport = cast("asyncio.Transport", self._tls)
+        self._queued_input = bytearray()
         self._restart_timer()
 
     def _admit(self) -> Admission:
@@ -245,6 +249,8 @@ class Connection(web.RequestHandler):
         """Free the connection's slot and its buffers, which reference cycles would keep."""
         self._listener.connections.remove(self)
         self._listener.memory.release(self)
+        self._listener.handshakes.discard(self._begin_handshake)
+        self._queued_input = None
         if self._waiter is not None and self._task_handler is not None:
             self._task_handler.cancel()  # it may have been woken for a request that came with close_notify
         self._messages.clear()
@@ -305,6 +311,12 @@ class Connection(web.RequestHandler):
                     self.force_close()
                     return
                 self._start_tls()
+        if data and self._queued_input is not None:
+            if not self._queued_input:
+                self._listener.handshakes.add(self._begin_handshake, low_priority=self.over_limit)
+            self._queued_input += data
+            self._listener.memory.charge(self, len(self._queued_input) * _PARSED_FACTOR)
+            return
         tls = self._tls
         if data and tls is not None:
             in_handshake = not tls.established
@@ -316,6 +328,12 @@ class Connection(web.RequestHandler):
                     self._restart_timer()
         self.parse(data)
         self._charge()
+
+    def _begin_handshake(self) -> None:
+        data = bytes(self._queued_input or b"")
+        self._queued_input = None
+        if self.transport is not None:
+            self.data_received(data)
 
     def parse(self, data: bytes) -> None:
         """Parse plaintext, or discard it once too many bytes have arrived without progress.

@@ -612,10 +612,10 @@ async def test_a_room_that_the_node_hides_at_the_start_is_an_outage(
     sync = LogReplica._sync_with_cache  # noqa: SLF001 - stands in for the node
     is_hidden = False
 
-    async def hide_room(replica: LogReplica, log: str, *arguments: Any) -> Any:
+    async def hide_room(replica: LogReplica, log: str, *arguments: Any, **options: Any) -> Any:
         if is_hidden and pager.ops.id in log:
             raise NotFoundError
-        return await sync(replica, log, *arguments)
+        return await sync(replica, log, *arguments, **options)
 
     async def hide_head(replica, heads, requested_at):
         listed = {room: head for room, head in heads.items() if not (is_hidden and room == pager.ops.id)}

@@ -56,9 +56,9 @@ class RoomResolver:
         self._trust_store = trust_store
         self.has_listed = False
 
-    async def fetch(self, room_id: str, since: float = inf) -> VerifiedRoom:
+    async def fetch(self, room_id: str, since: float = inf, *, save: bool = True) -> VerifiedRoom:
         """Sync a room's log, unless it was synced `since`, and check that this identity is a member."""
-        room = await self._replica.sync_room(room_id, since=since)
+        room = await self._replica.sync_room(room_id, since=since, save=save)
         if room.role(self._replica.user, self._replica.directory) is None:
             raise VerificationError(f"the node returned room {room.id}, of which you are not a member")
         return room
@@ -70,8 +70,12 @@ class RoomResolver:
         since: float = inf,
     ) -> list[VerifiedRoom]:
         """Return all rooms of this identity, sorted by name. Missing rooms are logged by default."""
-        fetch = partial(self.fetch, since=min(since, time.monotonic()))
-        rooms = await list_rooms(self._fetch_page, self._trust_store, fetch, on_missing or _log_missing, on_invalid)
+        # The state file lists every room, so saving it for each room would take quadratic time.
+        fetch = partial(self.fetch, since=min(since, time.monotonic()), save=False)
+        try:
+            rooms = await list_rooms(self._fetch_page, self._trust_store, fetch, on_missing or _log_missing, on_invalid)
+        finally:
+            await self._trust_store.save()
         self.has_listed = True
         return rooms
 

@@ -215,7 +215,7 @@ class LogReplica:
     async def _sync_directory(self) -> None:
         checkpoint = self._load_checkpoint(DIRECTORY)
         state = Directory() if self._is_superseded(DIRECTORY) else self.directory
-        state = await self._sync_with_cache(DIRECTORY, state, checkpoint)
+        state = await self._sync_with_cache(DIRECTORY, state, checkpoint, save=True)
         if (user := state.active_user_of(self.device)) is None:
             raise UnknownUserError
         self.directory = state
@@ -242,8 +242,12 @@ class LogReplica:
         await self.sync_directory(since=since)
         await self.sync_room(room, since=since)
 
-    async def sync_room(self, room: str, *, since: float = inf, as_invitee: bool = False) -> VerifiedRoom:
+    async def sync_room(
+        self, room: str, *, since: float = inf, as_invitee: bool = False, save: bool = True
+    ) -> VerifiedRoom:
         """Fetch and verify a room's new records, unless `synced_since`.
+
+        Without `save`, the caller must save the trust store before it uses the room.
 
         Raises:
             NotFoundError: This identity is not a member, nor an invitee if `as_invitee` is set.
@@ -253,7 +257,7 @@ class LogReplica:
         async with self._locks[room_log(room)]:
             if not self.synced_since(room_log(room), since):
                 with self._track_verification(room_log(room)):
-                    await self._sync_room(room)
+                    await self._sync_room(room, save=save)
         state = self.rooms[room]
         if self.user in state.invitations and (invitation := state.open_invitations(self.directory).get(self.user)):
             if as_invitee:
@@ -263,7 +267,7 @@ class LogReplica:
             raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
 
-    async def _sync_room(self, room: str) -> None:
+    async def _sync_room(self, room: str, *, save: bool) -> None:
         log = room_log(room)
         checkpoint = self._load_checkpoint(log)
         if self._is_superseded(DIRECTORY):
@@ -271,7 +275,7 @@ class LogReplica:
         superseded = self._is_superseded(log)
         state = self.rooms[room] if room in self.rooms and not superseded else VerifiedRoom(self.bus, room)
         try:
-            state = await self._sync_with_cache(log, state, checkpoint)
+            state = await self._sync_with_cache(log, state, checkpoint, save=save)
         except NotFoundError as error:
             name = self._trust_store.get_room_name(room)
             if name is None:
@@ -346,7 +350,8 @@ class LogReplica:
         check_chain(log, state.head, new_records, checkpoint.head)
         for record in new_records:
             await self._apply(log, state, record, checkpoint)
-        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
+        self._record_checkpoint(log, state, settled_revocation, checkpoint)
+        await self._trust_store.save()
 
     def _load_checkpoint(self, log: str) -> _Checkpoint:
         """Read the log's checkpoint from the trust store.
@@ -424,25 +429,25 @@ class LogReplica:
         return 0 if state is None else state.head.sequence
 
     async def _sync_with_cache[State: (Directory, VerifiedRoom)](
-        self, log: str, state: State, checkpoint: _Checkpoint
+        self, log: str, state: State, checkpoint: _Checkpoint, *, save: bool
     ) -> State:
         """Sync `state` and return it. If `state` is empty, a cached state may be synced and returned instead."""
         if self._cache is None or state.head != EMPTY_HEAD:
-            await self._sync(log, state, checkpoint)
+            await self._sync(log, state, checkpoint, save=save)
             return state
         cached = await asyncio.to_thread(self._cache.load, log, self.directory)
         if not isinstance(cached, type(state)) or cached.head.sequence > checkpoint.head.sequence or self.observers:
             cached = state  # observers are promised every record
         start = cached.head
         try:
-            await self._sync(log, cached, checkpoint)
+            await self._sync(log, cached, checkpoint, save=save)
         except LogForkedError:
             if start in {EMPTY_HEAD, checkpoint.head}:
                 raise
             # The cache may be from before a rollback, so fetch the whole log. If that log does contain the cached head,
             # the node's first response was false.
             cached = state
-            await self._sync(log, cached, checkpoint)
+            await self._sync(log, cached, checkpoint, save=save)
             if cached.head_at(start.sequence) == start:
                 raise
         if cached.head != start:
@@ -450,13 +455,15 @@ class LogReplica:
             await asyncio.to_thread(self._cache.save, log, cached, self.directory)
         return cached
 
-    async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint) -> None:
+    async def _sync(self, log: str, state: Directory | VerifiedRoom, checkpoint: _Checkpoint, *, save: bool) -> None:
         self._generations.setdefault(log, checkpoint.generation)
         settled_revocation = self._trust_store.revocation.settled_at(time.time())
         reported_head, first_records = await self._fetch_and_apply(log, state, checkpoint)
         _check_reported_head(log, state, reported_head)
         _require_head(log, state, checkpoint.head)
-        await self._save_checkpoint(log, state, settled_revocation, checkpoint)
+        self._record_checkpoint(log, state, settled_revocation, checkpoint)
+        if save:
+            await self._trust_store.save()
         self._notify(state, first_records)
 
     async def _fetch_and_apply(
@@ -516,7 +523,8 @@ class LogReplica:
         if is_supported(checkpoint.level) or checkpoint.head.sequence <= state.head.sequence:
             _require_head(log, state, checkpoint.head)
             # This is not where the log ends, so it settles nothing for rule 5.
-            await self._save_checkpoint(log, state, checkpoint.settled_revocation, checkpoint)
+            self._record_checkpoint(log, state, checkpoint.settled_revocation, checkpoint)
+            await self._trust_store.save()
         self.upgraded[log] = state
         state.check_supported()
 
@@ -563,7 +571,7 @@ class LogReplica:
             handle = self.directory.handle_of(device.user)
             raise LogInvalidError(f"record {record.sequence} of {log} is signed by {handle}, who was already revoked")
 
-    async def _save_checkpoint(
+    def _record_checkpoint(
         self, log: str, state: Directory | VerifiedRoom, settled_revocation: int, previous: _Checkpoint
     ) -> None:
         if isinstance(state, Directory):
@@ -582,7 +590,6 @@ class LogReplica:
             if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
-        await self._trust_store.save()
 
     def _warn_about_unknown_devices(self, directory: Directory) -> None:
         """Warn about each unconfirmed device of this user, once per client.

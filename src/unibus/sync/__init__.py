@@ -32,7 +32,7 @@ from unibus._util.iterators import fail_after_interrupt, read_ahead
 from unibus._util.tasks import cancel_tasks
 from unibus.client._bots.handlers import call_in_thread
 from unibus.client._logs.listing import InvalidRoomHandler
-from unibus.client._queues.job import copy_message
+from unibus.client._queues.job import copy_message, message_values
 from unibus.client.client import abort_sending, finish_sending, finish_sending_at_exit, is_normal_exit
 from unibus.client.messages import Payload, SignalPayload, StartPosition
 from unibus.client.room import encode_for, has_deletions, outbox_of
@@ -140,7 +140,6 @@ def _iterate[T](thread: LoopThread, items: AsyncGenerator[T], timeout: float | N
             thread.run(close())
 
 
-_message_values = attrgetter(*(item.name for item in fields(unibus.Message)))
 _request_values = attrgetter(*(item.name for item in fields(unibus.Request)))
 
 
@@ -368,7 +367,7 @@ def _message(source: _Wrapper[Any], message: unibus.Message) -> Message:
 
 def to_blocking_message(message: unibus.Message, run: _Run) -> Message:
     """Copy a message. The copy's methods pass their coroutines to `run`. Internal."""
-    values: list[Any] = [*_message_values(message), run]
+    values: list[Any] = [*message_values(message), run]
     return Message(*values)
 
 

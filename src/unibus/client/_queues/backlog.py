@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 
 from unibus.client._queues.events import JobRef
 from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict
-from unibus.client.messages import Message
+from unibus.client.messages import Message, has_headers
 
 MAX_BYTES = 32 * 2**20
 MAX_REFUSALS = 500  # in one update, which must fit in a frame
@@ -78,5 +78,5 @@ class Backlog:
 
 def estimate_size(message: Message) -> int:
     """Return roughly how many bytes of memory a job's message takes."""
-    headers = sum(len(name + value) for name, value in message.headers.items())
+    headers = sum(len(name + value) for name, value in message.headers.items()) if has_headers(message) else 0
     return len(message.data) + headers + _MESSAGE_OVERHEAD

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
+from operator import attrgetter
 from typing import Any, Literal, cast
 
 from pydantic_core import to_jsonable_python
@@ -20,6 +21,7 @@ from unibus.model.headers import MESSAGE_ID
 from unibus.model.numbering import MAX_NUMBER
 
 MAX_DELAY_DAYS = 366
+message_values = attrgetter(*(item.name for item in fields(Message)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +111,7 @@ def report_progress(job: JobMessage, value: object) -> None:
 
 def copy_message[M: Message](message: Message, cls: type[M], **further: Any) -> M:
     """Return a message as an instance of `cls`, which may have `further` fields."""
-    return cls(*(getattr(message, item.name) for item in fields(Message)), **further)
+    return cls(*message_values(message), **further)
 
 
 def start_attempt(message: Message, attempt: int, on_progress: Callable[[str], None] | None) -> JobMessage:

@@ -167,12 +167,13 @@ class QueueLog:
         unread = state.through[0] + (state.through[1] >= 0)
         if erased := self.find_erased(range(unread, message.position.sequence)):
             state.record_erased(erased, frame_of(message).checkpoint.stored_at // 1000)
-        self._record_neighbour(message)
         state.frames_since_checkpoint += message.position.sequence != state.through[0]
         state.through = (message.position.sequence, message.position.offset)
         if self.is_job(message):
             state.last_job = state.through
-        elif self.is_delayed_job(message):
+            return None
+        self._record_neighbour(message)
+        if self.is_delayed_job(message):
             state.first_delayed = state.first_delayed or _name_delayed(message)
         event = self.event_in(message)
         if isinstance(event, Update | Release | Snapshot | Retry | Purge):

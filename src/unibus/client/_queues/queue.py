@@ -166,8 +166,9 @@ class Queue:
                 return Skip()
             if due_of(message) == INVALID_DUE:
                 return Refuse("its due time is invalid")
-            now = datetime.now(UTC)
-            reason = check_sender(message) or explain_command_age(issued_at(message), now, max_age, "the maximum age")
+            reason = check_sender(message)
+            if not reason and max_age is not None:
+                reason = explain_command_age(issued_at(message), datetime.now(UTC), max_age, "the maximum age")
             return Refuse(reason) if reason else self._screen(message)
 
         async def run_job(message: JobMessage) -> Payload | None:

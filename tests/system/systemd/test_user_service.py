@@ -632,7 +632,9 @@ def dial(path):
         to.connect(path)
 
 def copy_descriptor(pid):
-    return call("syscall", 438, os.pidfd_open(pid), 0, 0)  # pidfd_getfd
+    process = ctypes.CDLL(None).syscall(434, pid, 0)  # pidfd_open, which some builds of Python lack
+    assert process >= 0
+    return call("syscall", 438, process, 0, 0)  # pidfd_getfd
 
 def call(name, *arguments):
     libc = ctypes.CDLL(None, use_errno=True)
@@ -716,12 +718,16 @@ def test_web_interface_unit(host: ServiceHost) -> None:
         wait_until(lambda: bool(host.manager.run("ss", "-Hltn", ports).stdout), "the interface")
         return str(json.loads(host.shell("unibus ui --no-browser --json"))["url"])
 
-    origin, _, token = find_link().partition("#token=")
-    host.shell(f"curl -sN -H 'Authorization: Bearer {token}' {origin}api/events | grep -qE '\"phase\": ?\"ready\"'")
+    def open_link() -> str:
+        origin, _, token = find_link().partition("#token=")
+        events = f"curl -sN -H 'Authorization: Bearer {token}' {origin}api/events"
+        host.shell(f"{events} | grep -qE '\"phase\": ?\"ready\"'")
+        return token
 
+    first_token = open_link()
     host.send_signal(signal.SIGKILL, int(host.manager.show(unit, "MainPID")))
     wait_until(lambda: host.manager.show(unit, "NRestarts") == "1", "a restart")
-    assert find_link().startswith(origin)
+    assert open_link() != first_token
 
     host.shell("unibus ui --stop")
     wait_until(lambda: host.manager.show(unit, "ActiveState") == "inactive", "the unit to stop")

@@ -21,12 +21,12 @@ echo "machine $machine"
 python=$(realpath -q "$(command -v {PYTHON})" || true)
 case $python in
 "" | /home/* | /root/* | /run/user/*) ;; # the unit hides these directories
-*) "$python" -I -c 'import ensurepip, venv' 2>/dev/null && echo "python yes" ;;
+*) "$python" -I -B -c 'import ensurepip, venv' 2>/dev/null && echo "python yes" ;;
 esac
 command -v rsync >/dev/null || echo "lacks rsync"
 # A release counts only if it was built for the Python that the host has now.
 release=$(readlink "$path/deployed" || true) deployed=$path/deployed/bin/python
-if [ "$(realpath -q "$deployed")" = "$python" ] && "$deployed" -I -c 'import unibus' 2>/dev/null; then
+if [ "$(realpath -q "$deployed")" = "$python" ] && "$deployed" -I -B -c 'import unibus' 2>/dev/null; then
 	echo "release $(basename "${{release%-*}}")"
 elif [ -n "$release" ]; then
 	echo "replaced python"

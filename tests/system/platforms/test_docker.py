@@ -22,6 +22,7 @@ from tests.system.platforms.docker import CONTAINER, Project, build_image, impor
 
 pytestmark = [pytest.mark.container, pytest.mark.timeout(1800)]
 
+LAN_URL = "http://192.0.2.1:8470"  # not loopback, so clients encrypt the line; see with-docker
 DOMAIN = "home.localhost"  # Caddy's own CA signs this
 AUTHORITY = "/data/.local/share/unibus/serve/caddy/pki/authorities/local/root.crt"
 MEMORY_LIMIT = {"mem_limit": "512m", "memswap_limit": "512m"}
@@ -118,6 +119,28 @@ async def test_household(tmp_path: Path) -> None:
     await walk_through(Container(tmp_path), tmp_path)
 
 
+def read_tls_check(user: CliUser, *options: str) -> str:
+    checks = map(json.loads, user.run(*options, "--json", "doctor").out.splitlines())
+    return str(next(check["status"] for check in checks if check["check"] == "tls"))
+
+
+def test_new_node_encrypts_the_line_and_keeps_its_key_in_the_volume(tmp_path: Path) -> None:
+    node = Project(tmp_path, "compose.node.yaml", {})
+    node.start()
+    wait_until(node.is_healthy, node.read_log)
+    token = node.execute("cat", "local_files/bootstrap-token")
+    laptop = CliUser(tmp_path / "alice", LAN_URL)
+    laptop.run_ok("init", "alice", "--token-file", "-", stdin=token.encode())
+    laptop.run_ok("room", "create", "ops")
+    assert read_tls_check(laptop) == "ok"
+
+    node.compose("down")
+    node.start()
+    wait_until(node.is_healthy, node.read_log)
+    laptop.run_ok("send", "ops", "to a new container")
+    assert read_tls_check(laptop) == "ok"
+
+
 def build_previous_node(directory: Path) -> Project:
     """Return the previous release's project for one node, with the image from that release's own Dockerfile."""
     checkout = directory / "previous"
@@ -161,6 +184,8 @@ def test_volume_of_the_previous_release_keeps_working_and_becomes_a_whole_server
     node.start()
     wait_until(node.is_healthy, node.read_log)
     check(node, "on the node alone")
+    check(node, "on the encrypted line", "--url", LAN_URL)
+    assert read_tls_check(laptop, "--url", LAN_URL) == "ok"
 
     old_address = {"ports": ["8470:8470"], "environment": {"UNIBUS_HTTP_BIND": "0.0.0.0:8470"}}
     server = Project(tmp_path, "compose.yaml", old_address, UNIBUS_PUBLIC_URL="http://localhost:8480")

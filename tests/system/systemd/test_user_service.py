@@ -721,7 +721,7 @@ def test_web_interface_unit(host: ServiceHost) -> None:
     def open_link() -> str:
         origin, _, token = find_link().partition("#token=")
         events = f"curl -sN -H 'Authorization: Bearer {token}' {origin}api/events"
-        host.shell(f"{events} | grep -qE '\"phase\": ?\"ready\"'")
+        host.shell(f'{events} | grep -qE \'"phase": ?"ready"\'')
         return token
 
     first_token = open_link()

@@ -16,7 +16,7 @@ from unibus.ops.systemd import caddy, host
 from unibus.ops.systemd.host import UnitState
 from unibus.ops.systemd.installation import Installation
 from unibus.ops.systemd.manager import ServiceManager
-from unibus.ops.systemd.settings import configure, find_missing_network_variables
+from unibus.ops.systemd.settings import configure, find_missing_network_variables, read_setting
 from unibus.ops.systemd.units import ROOT, Service, backup_script, check_path, render_sandbox, render_units
 
 SETTINGS = Path("membershipd.env")
@@ -226,3 +226,8 @@ def test_network_variables_that_only_the_shell_has_are_found() -> None:
     shell = {"https_proxy": "proxy:3128", "HTTP_PROXY": "", "SSL_CERT_FILE": "/ca.pem", "HOME": "/home/ada"}
     assert find_missing_network_variables("# HTTPS_PROXY=old", shell) == ["HTTPS_PROXY", "SSL_CERT_FILE"]
     assert find_missing_network_variables("HTTPS_PROXY=other\nSSL_CERT_FILE=\n", shell) == []
+
+
+def test_last_value_of_a_setting_counts() -> None:
+    text = "UNIBUS_URL=http://old:8470\n#UNIBUS_URL=http://comment:8470\n UNIBUS_URL='http://new:8470'\n"
+    assert read_setting(text, "UNIBUS_URL") == "http://new:8470"

@@ -90,15 +90,14 @@ def strip_shell_settings(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def read_variables(text: str) -> dict[str, str]:
-    """Return the variables that the settings file `text` sets."""
+    """Return the variables that the settings file `text` sets. As in systemd, a name's last value counts."""
     matches = (_ASSIGNMENT.fullmatch(line.strip()) for line in text.replace("\\\n", "").splitlines())
     return {match[1]: match[2].strip().strip("\"'") for match in matches if match}
 
 
 def read_setting(text: str, name: str) -> str:
     """Return the value of the variable `name` in the settings file `text`, or "" if it is not set."""
-    match = re.search(rf"(?m)^\s*{name}\s*=(.*)", text)
-    return match[1].strip().strip("\"'") if match else ""
+    return read_variables(text).get(name, "")
 
 
 def write_setting(text: str, name: str, value: str) -> str:

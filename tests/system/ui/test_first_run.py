@@ -24,6 +24,8 @@ from unibus._facade import create_bus, read_token
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(2 * STORY_TIMEOUT)]
 
+LAN_NAME = "nas.example"  # over plain HTTP, browsers withhold locks and cryptography from such a name
+
 
 class Visitors:
     """Opens pages in browsers that share nothing, and collects their push subscriptions and script errors."""
@@ -59,7 +61,8 @@ async def start(server: Server, *arguments: str) -> AsyncIterator[tuple[str, Vis
         variables = {"UNIBUS_UI_FLAGS": f"--push-service={service.url}", "SSL_CERT_FILE": str(service.ca)}
         stack.enter_context(server.running(*arguments, **variables))
         wait_until(lambda: "#setup=" in server.log, lambda: server.log)
-        visitors = Visitors(await stack.enter_async_context(launch_chromium("--ignore-certificate-errors")), service)
+        flags = ("--ignore-certificate-errors", "--no-proxy-server", f"--host-resolver-rules=MAP {LAN_NAME} 127.0.0.1")
+        visitors = Visitors(await stack.enter_async_context(launch_chromium(*flags)), service)
         yield re.findall(r"\S+#setup=\S+", server.log)[0], visitors
         assert visitors.errors == []
         assert "internal error" not in server.log
@@ -191,6 +194,7 @@ async def test_from_the_link_to_a_household(tmp_path: Path) -> None:
 async def test_trying_it_on_localhost(tmp_path: Path) -> None:
     server = Server(tmp_path)
     async with start(server) as (link, visitors):
+        await see(await visitors.open(server.origin.replace("localhost", LAN_NAME)), "This address needs HTTPS")
         page = await visitors.open(server.origin)
         await check_screen(page, "not-set-up", "not set up yet")
         with pytest.raises(BootstrapTokenError):  # nothing but the page can create the bus

@@ -4,10 +4,18 @@ import { listValues, readFile, readValue, writeFile, writeValue } from "../commo
 
 const MAX_FILE_BYTES = 100 * 2 ** 20; // a file is encrypted in memory
 const PREFIX = "outbox ";
-const OWN_LIST = PREFIX + crypto.randomUUID();
-const watched = new Set([OWN_LIST]);
+const watched = new Set();
+let ownList;
 
-navigator.locks.request(OWN_LIST, () => new Promise(() => {}));
+/** Return the name of this tab's list. A page on plain HTTP has no locks, and must still load to say so. */
+function lockOwnList() {
+  if (!ownList) {
+    ownList = PREFIX + crypto.randomUUID();
+    watched.add(ownList);
+    navigator.locks.request(ownList, () => new Promise(() => {}));
+  }
+  return ownList;
+}
 
 function succeeds(writing) {
   return writing.then(
@@ -19,7 +27,7 @@ function succeeds(writing) {
 /** Return whether the entries were stored. Their files are not. */
 export function storeEntries(entries) {
   const stored = entries.map(({ file, ...entry }) => entry);
-  return succeeds(writeValue(OWN_LIST, stored.length ? stored : null));
+  return succeeds(writeValue(lockOwnList(), stored.length ? stored : null));
 }
 
 /** Return whether the entry's file was stored. */

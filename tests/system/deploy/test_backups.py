@@ -61,7 +61,7 @@ def test_small_disk_and_failures(server: Server) -> None:
     server.as_alice(f"{NIGHT} && [ ! -e backups/.{first}.part ] && [ ! -e /var/tmp/unibus-nightly-x ]")
     kept = list_files()
     assert (len(kept) < len(full), kept[0], kept[-2]) == (True, full[0], first)
-    (state,) = list_files("services")
+    _first_state, state = list_files("services")
     names = server.as_alice(f"age -d -i backup.key backups/{state} | tar -t").split()
     assert {"services.json", "tls/ca.key", "config/identity.nk", "config/profiles/backup.nk"} <= set(names)
     assert "tls/stolen" not in names

@@ -42,13 +42,14 @@ def test_three_commands_then_upgrade_reboot_and_uninstall(server: Server) -> Non
     server.as_alice(f"{ui} --on-bus-host")
     assert server.status("https://chat.example.org/") == "200"
 
-    server.as_alice(f"cd /opt/origin && echo >>src/unibus/errors.py && {COMMIT}")
+    server.as_alice(f"cd /opt/origin && echo >>src/unibus/errors/__init__.py && {COMMIT}")
     assert "started unibus-membershipd" in server.as_alice(" && ".join(README["Upgrade"]))
     assert server.as_alice("git status --porcelain") == ""
 
     # The next version needs a package that cannot be fetched.
     pin = f"missing==1 --hash=sha256:{'0' * 64}".replace(" ", r" \\\n    ")
-    edit = "sed -i '/^dependencies = /a \"missing\",' pyproject.toml && echo 'import missing' >>src/unibus/errors.py"
+    edit = "sed -i '/^dependencies = /a \"missing\",' pyproject.toml"
+    edit += " && echo 'import missing' >>src/unibus/errors/__init__.py"
     server.as_alice(f"cd /opt/origin && printf '{pin}\\n' >>requirements.lock && {edit} && {COMMIT}")
     assert "no service was changed" in server.fail_as_alice("git pull -q && deploy/install.sh")
 

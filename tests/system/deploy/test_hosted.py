@@ -59,7 +59,7 @@ def reboot(server: Server) -> None:
 
 def upgrade(server: Server) -> None:
     before = running_releases(server)
-    server.as_alice(f"pipx install --force {build_wheel(server, 'second', VERSION.format(98))}")
+    server.as_alice(f"pipx install --force --python python3.15 {build_wheel(server, 'second', VERSION.format(98))}")
     server.as_alice("unibus service upgrade")
     assert running_releases(server).isdisjoint(before)
 

@@ -262,7 +262,7 @@ def test_upgrade_go_back_and_replace_python(server: Server) -> None:
     assert wait_for_release(server) == first
 
     wheel = build_wheel(server, "migrating", VERSION.format(99), MIGRATE)
-    server.as_alice(f"pipx install --force {wheel} && unibus service upgrade")
+    server.as_alice(f"pipx install --force --python python3.15 {wheel} && unibus service upgrade")
     server.as_alice("unibus room create later")
     migrated = wait_for_release(server)
     assert "was migrated" in server.fail_as_alice("unibus service rollback")
@@ -287,7 +287,7 @@ def test_failed_upgrades_go_back_and_keep_the_previous_release(server: Server) -
 
     open_ui = "unibus --json ui --no-browser --background"
     old_link = server.as_alice(open_ui)
-    server.as_alice(f"pipx install --force {build_wheel(server, 'second', VERSION.format(98))}")
+    server.as_alice(f"pipx install --force --python python3.15 {build_wheel(server, 'second', VERSION.format(98))}")
     assert old_link != server.as_alice(open_ui) == server.as_alice(open_ui)
     server.as_alice("unibus ui --stop && unibus service install ui")
     assert server.as_alice(f"{open_ui} && systemctl --user is-active unibus-ui").endswith("\nactive\n")

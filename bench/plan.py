@@ -62,7 +62,7 @@ class Plan:
     large_store_idle_seconds: float = 180.0
     backup_store_megabytes: int = 1000
     large_fleets: tuple[tuple[int, int], ...] = ((1000, 5), (3000, 60))  # machines, and seconds between their reports
-    growth_window: float = 180.0  # seconds
+    growth_window: float = 120.0  # seconds
 
 
 QUICK = Plan(

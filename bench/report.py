@@ -70,18 +70,6 @@ def format_table(reports: Reports) -> str:
     return "\n".join(["| Row | Workload | unibus | Reference | Ratio | Target |", "| --- " * 6 + "|", *rows])
 
 
-def format_summary(reports: Reports) -> str:
-    """Tabulate the first workload of each row, and how many of the row's targets are met."""
-    rows = []
-    for number, report in reports.items():
-        lines = _lines(report)
-        first = next((line for line in lines if line.target), lines[0])
-        verdicts = [line.met for line in lines if line.met is not None]
-        score = f"{sum(verdicts)} of {len(verdicts)}" if verdicts else "no target"
-        rows.append(f"| {number} | {first.cells} | {score} |")
-    return "\n".join(["| Row | Workload | unibus | Reference | Ratio | Targets met |", "| --- " * 6 + "|", *rows])
-
-
 def _lines(report: RowReport) -> list[_Line]:
     lines = []
     has_targets = any(result.target for result in report.results)
@@ -183,8 +171,7 @@ def main(results: Path, page: Path) -> None:
         ", ".join(f"{key}: {report.environment.get(key)}" for key in ("cores", "python", "nats-server", "workload"))
         for report in reports.values()
     }
-    details = f"<details><summary>All workloads and targets</summary>\n\n{format_table(reports)}\n\n</details>"
-    parts = [START, f"![Relative speed]({CHART})", format_summary(reports), details, *sorted(environments), END]
+    parts = [START, format_table(reports), *sorted(environments), f"![Relative speed]({CHART})", END]
     page.write_text(before + "\n\n".join(parts) + after)
 
 

@@ -45,7 +45,7 @@ def read_page(source: Path) -> str:
         return page if source.is_relative_to(ROOT / "examples") else _NOT_SEARCHED + page
     if "```mermaid" in text:
         sys.exit(f"{name}: a Mermaid diagram needs a script from another site; draw it as text")
-    return text.replace("<details>", "<details markdown>")
+    return text
 
 
 def copy_pages(output: Path) -> None:

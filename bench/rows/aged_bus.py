@@ -1,4 +1,8 @@
-"""The traffic and CPU time of `unibus send` and `tail` on a bus with a long history, compared with a fresh bus."""
+"""The traffic and CPU time of `unibus send` and `tail` on a bus with a long history, compared with a fresh bus.
+
+The aged bus has had users who came and went, rotations, device changes and deletions. Traffic is counted in both
+directions, on both ports. Saved state includes the cache of verified logs.
+"""
 
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator

@@ -2,6 +2,9 @@
 
 The store is on the real disk. The nightly backup gets a directory that is too small for the reports. That directory is
 a tmpfs, so this row needs root.
+
+The files and the CPU time of the command and the node are counted together. The nightly backup keeps a room that has a
+message in every block.
 """
 
 import asyncio

@@ -1,4 +1,11 @@
-"""What `unibus pending` and a restart of the interface cost after a busy week, compared with empty rooms."""
+"""What `unibus pending` and a restart of the interface cost after a busy week, compared with empty rooms.
+
+Each message has its own frame. The command's cost is the CPU time of its own process, and the interface runs until it
+has read every room and is quiet.
+
+A restart reads the last 100 messages of each room again, to build unread counts and notifications. Skipping them would
+need their text on disk, where the interface keeps only positions and ids.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,7 @@
-"""Signed HTTP reads and appends, compared with aiohttp handlers that verify one signature."""
+"""Signed HTTP reads and appends, compared with aiohttp handlers that verify one signature.
+
+The appends create rooms as one user. The reference commits each append to SQLite.
+"""
 
 import os
 import time

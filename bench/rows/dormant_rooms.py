@@ -1,6 +1,9 @@
 """Three actions in dormant rooms, beside the fleet's reports on the slow disk. The fleet does not send meanwhile.
 
 Plain nats-server keeps no index for more than two minutes. To save that wait, the reference gets a new nats-server.
+
+Each room has one message at the start of the store, and one at its end. The node has loaded its indexes, and then been
+idle. The reference is a filtered consumer on a plain nats-server with the same files.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Fan-out from one sender to many receivers, compared with Mosquitto and Synapse if they are installed."""
+"""Fan-out from one sender to many receivers, compared with Mosquitto and Synapse if they are installed.
+
+Mosquitto uses QoS 1 from memory. Synapse uses SQLite without rate limits, and gets a twentieth of the messages.
+"""
 
 import asyncio
 import os

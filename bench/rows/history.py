@@ -1,4 +1,8 @@
-"""The last 50 messages of a large room and of a quiet room beside it, compared with a bus that has only 50."""
+"""The last 50 messages of a large room and of a quiet room beside it, compared with a bus that has only 50.
+
+JetStream cannot read backwards, so each step of the search for a quiet room's start needs a temporary consumer. An
+index of each room's frames would shorten the search, but would have to be kept consistent with the stream.
+"""
 
 import asyncio
 import time

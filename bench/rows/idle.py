@@ -1,4 +1,12 @@
-"""What a cluster without clients costs each node, compared with three nats-servers that hold as many streams."""
+"""What a cluster without clients costs each node, compared with three nats-servers that hold as many streams.
+
+The figures are the kernel's counters. Disk writes exclude the file system's journal, which grows with the number of
+syncs. Traffic includes packet headers. The bare servers' routes have no TLS.
+
+A node costs more than a bare server because it proves every second that it is current, with a request to each node and
+to the leader. Doing that less often would let a node that is cut off authorize for longer, or stop serving after one
+lost reply.
+"""
 
 import asyncio
 import io

@@ -1,4 +1,9 @@
-"""What an idle bot in many rooms costs together with its node, compared with a bot in one room."""
+"""What an idle bot in many rooms costs together with its node, compared with a bot in one room.
+
+Each room's delivery has its own heartbeats, which are nearly all of the cost. They are how a reader notices within 5 s
+that its delivery is dead, so they are not made rarer. A much lower cost needs one delivery for many rooms, which the
+protocol does not have.
+"""
 
 import asyncio
 import sys

@@ -1,4 +1,8 @@
-"""An expiry and a restart of three nodes with a large store, on the real disk. The fleet does not send meanwhile."""
+"""An expiry and a restart of three nodes with a large store, on the real disk. The fleet does not send meanwhile.
+
+All nodes run on one machine. The expiry begins when the scrubs have ended, and the result is that of the node that read
+most.
+"""
 
 import asyncio
 import time

@@ -1,4 +1,7 @@
-"""Time to link a device, for a user in many rooms and for a user in one."""
+"""Time to link a device, for a user in many rooms and for a user in one.
+
+Both machines are timed, without the typing and the new machine's polling interval of 0.5 s.
+"""
 
 import asyncio
 import secrets

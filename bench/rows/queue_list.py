@@ -1,4 +1,7 @@
-"""What `unibus queue list` and an idle `unibus queue watch` cost, with a fleet's queues and after many jobs."""
+"""What `unibus queue list` and an idle `unibus queue watch` cost, with a fleet's queues and after many jobs.
+
+The machines' workers run one after another, each for all three commands. The watcher is measured after its first ping.
+"""
 
 import asyncio
 import secrets

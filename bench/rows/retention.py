@@ -1,6 +1,8 @@
 """One retention pass over a quiet and a busy room on the slow disk, while the fleet sends.
 
 Each variant has a new store, in which about ten minutes of frames have expired.
+
+Most of the stored frames are filler of the real size.
 """
 
 import asyncio

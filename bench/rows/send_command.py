@@ -1,4 +1,13 @@
-"""A whole `unibus send` process and its round trips, compared with importing its dependencies and with ntfy."""
+"""A whole `unibus send` process and its round trips, compared with importing its dependencies and with ntfy.
+
+A proxy counts the round trips, including TCP handshakes, by holding back all responses until the traffic stops. A send
+takes two to connect and fetch the bus id and the NATS address, one for what is new in the directory, three to log in to
+NATS while it fetches the room's records and key, one to subscribe to announcements, and one to publish.
+
+A message on the command line is older than those fetches, so they show every removal that preceded it. For standard
+input, a file or the library, both logs are fetched again after the subscription, because a removal in between is not
+announced.
+"""
 
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable

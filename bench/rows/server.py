@@ -1,4 +1,7 @@
-"""What `unibus serve` costs when it is idle, with Caddy and its supervisor, and how soon it is healthy again."""
+"""What `unibus serve` costs when it is idle, with Caddy and its supervisor, and how soon it is healthy again.
+
+The server has one user, without an open page.
+"""
 
 import asyncio
 import re

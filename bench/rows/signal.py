@@ -1,4 +1,7 @@
-"""Time from sending a signal, which is not stored, to receiving it, compared with SLIM and ntfy."""
+"""Time from sending a signal, which is not stored, to receiving it, compared with SLIM and ntfy.
+
+SLIM uses a point-to-point session with MLS, without acknowledgements, through a node in another process.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,8 @@
-"""Lines through `unibus send --spool`, compared with the plain pipe, and the memory that sending a backlog takes."""
+"""Lines through `unibus send --spool`, compared with the plain pipe, and the memory that sending a backlog takes.
+
+Whole processes are timed, which read lines of 100 bytes from a file. The backlog is saved while the bus is unreachable,
+and sent by a second run.
+"""
 
 import json
 from collections.abc import AsyncGenerator

@@ -1,4 +1,7 @@
-"""Submit jobs to two workers and wait for the results, compared with RQ and Celery on Redis."""
+"""Submit jobs to two workers and wait for the results, compared with RQ and Celery on Redis.
+
+RQ and Celery use their default workers, and Redis its default persistence, which does not sync each job.
+"""
 
 import asyncio
 import time

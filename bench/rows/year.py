@@ -1,4 +1,12 @@
-"""What a household's year of alerts costs on `unibus serve`, and what the pings of its checks add to that."""
+"""What a household's year of alerts costs on `unibus serve`, and what the pings of its checks add to that.
+
+A year's alerts and their resolutions go to five rooms, each in its own frame, with the gateway's rate limit off. That
+is the year without pings. Then each check pings often enough to replace its history twice, and the row measures again.
+
+Disk writes are extrapolated from one minute at the real pace, without alerts or backups. A newcomer's load lasts from
+the start of their `unibus ui` until it lists the open alerts. That is a worst case, because the whole year is recent
+enough to be searched. The sizes omit the week of its own heartbeats that the gateway keeps.
+"""
 
 import asyncio
 import secrets

@@ -47,7 +47,6 @@ async def test_runs_are_merged_and_rendered(tmp_path: Path) -> None:
     page.write_text(f"before{report.START}stale{report.END}after")
     assert CliRunner().invoke(report.main, [str(results), str(page)], catch_exceptions=False).exit_code == 0
     missed, met = "| 1 | publish | 8 messages/s | other: 2 | 4 × |", "| 2 | publish | 14 messages/s | other: 2 | 7 × |"
-    assert f"{missed} 0 of 1 |\n{met} 1 of 1 |" in page.read_text()
     assert f"{missed} >= 7 **missed** |\n{met} >= 7 |" in page.read_text()
     assert "stale" not in page.read_text()
     assert "publish vs. other" in (tmp_path / report.CHART).read_text()

@@ -72,6 +72,9 @@ class ActivityLog:
 
     async def save(self) -> None:
         """Write the file now, if anything has changed."""
+        await asyncio.shield(self._save_changes())  # after a cancelled write, the last save would find no change
+
+    async def _save_changes(self) -> None:
         async with self._saving:
             if not self._changed.is_set():
                 return

@@ -99,9 +99,9 @@ test-container: $(STAMP) ## build the image, and run it with and without Docker;
 	$(BIN)/python -m pytest -m container tests/system/platforms/test_container.py
 	tests/system/platforms/with-docker $(BIN)/python -m pytest -m container tests/system/platforms/test_docker.py tests/system/platforms/test_image.py
 
-test-compat: $(STAMP) ## upgrade from the previous release, and go back; needs root, micromamba and a full git clone
+test-compat: $(STAMP) ## open every release's data, upgrade from the previous release, and go back; needs root, micromamba and a full git clone
 	@tests/install-packages $(HOST_PACKAGES)
-	$(BIN)/python -m pytest -n 2 --dist loadfile -m release tests/system/compat tests/system/deploy
+	$(BIN)/python -m pytest -n 2 --dist loadfile -m release tests/frozen tests/system/compat tests/system/deploy
 
 test-wheel: dist ## run the built wheel, and the tutorials with it, outside the checkout; needs Caddy
 	$(BIN)/python -m pytest --quiet -m release tests/system/release/test_dist.py

@@ -5,18 +5,26 @@ import shutil
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 import unibus.sync
 from tests.frozen import scenario, server, services
 from tests.frozen.archives import FROZEN, freeze_server, hash_vectors, unpack
 from tests.support.restore import restore_backdated
 
-VERSIONS = sorted(path.parent.name for path in FROZEN.glob("*/vectors.txt"))
-# A patch release has the formats of its minor release, so CI leaves its data to `make test-slow`.
-each_version = pytest.mark.parametrize(
-    "version", [pytest.param(it, marks=() if it.endswith(".0") else pytest.mark.slow) for it in VERSIONS]
-)
+VERSIONS = sorted((path.parent.name for path in FROZEN.glob("*/vectors.txt")), key=Version)
 pytestmark = pytest.mark.timeout(300)
+
+
+def choose_marks(version: str) -> list[pytest.MarkDecorator]:
+    """CI opens the oldest and the newest data, and `make release` that of the releases in between."""
+    if version in {VERSIONS[0], VERSIONS[-1]}:
+        return []
+    # A patch release has the formats of its minor release.
+    return [pytest.mark.release if version.endswith(".0") else pytest.mark.slow]
+
+
+each_version = pytest.mark.parametrize("version", [pytest.param(it, marks=choose_marks(it)) for it in VERSIONS])
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -139,6 +139,7 @@ def test_existing_bus_needs_one_command_on_the_nodes_host(lan: Lan, data_dir: Pa
         assert history(admin, ROOM) == ["encrypted", "verified", "admitted"]
 
 
+@pytest.mark.slow
 def test_worker_follows_a_restore_a_move_a_migration_and_a_rotation(lan: Lan, data_dir: Path, tmp_path: Path) -> None:
     admin = lan.user("admin", "node")
     with lan.run_node(data_dir):

@@ -61,6 +61,7 @@ async def test_history_stays_unconfirmed_after_a_restart_until_the_node_is_remov
     assert await read_history(cluster) == MESSAGES
 
 
+@pytest.mark.slow
 async def test_removal_works_after_the_survivors_have_restarted(cluster: Cluster, tmp_path: Path) -> None:
     survivors = cluster.others("n3")
     await cluster["n3"].kill()

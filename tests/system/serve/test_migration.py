@@ -111,6 +111,7 @@ async def wait_for_push(phone: Subscriber, title: str) -> None:
                     return
 
 
+@pytest.mark.slow
 async def test_running_server_moves_to_three_nodes(tmp_path: Path) -> None:
     stop, export, copy_ca, save, start, back_up, clean_up = GUIDE[:7]
     assert (stop, start) == ("systemctl --user stop unibus-server", "systemctl --user start unibus-server")

@@ -48,6 +48,7 @@ async def add_jobs(home: JobServer) -> None:
         await home.ping(name)
 
 
+@pytest.mark.slow
 async def test_a_night_switched_off_pages_only_for_the_job_that_died(tmp_path: Path) -> None:
     async with run_push_service(tmp_path / "push") as push_service:
         home = JobServer(Server(tmp_path / "home"), push_service)

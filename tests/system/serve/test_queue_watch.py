@@ -183,6 +183,7 @@ async def test_a_revoked_worker_pages_until_it_is_replaced(site: WatchedQueues) 
     await site.wait_until_resolved()
 
 
+@pytest.mark.slow
 async def test_jobs_make_no_sound_and_a_burst_of_reports_makes_one(site: WatchedQueues) -> None:
     await site.start_worker()
     await site.run_script("for n in 1 2 3 4 5; do unibus --profile pool queue submit jobs --queue q job $n; done")

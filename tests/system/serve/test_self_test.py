@@ -338,6 +338,7 @@ async def test_a_lost_room_hides_no_other_problem(household: Household) -> None:
     await watched.receive_until(household.owner, f"Resolved: {ROOM_LOST}")
 
 
+@pytest.mark.slow
 async def test_a_failed_address_outlasts_a_restart_and_stops_no_upgrade(household: Household) -> None:
     watched = household.watched
     await watched.stop()
@@ -363,6 +364,7 @@ async def test_a_reboot_pages_nobody(household: Household) -> None:
     assert select_pages(pushes + await take_pushes(household.member)) == []
 
 
+@pytest.mark.slow
 async def test_an_address_that_has_never_answered_pages_nobody(tmp_path: Path) -> None:
     async with prepare_server(tmp_path) as watched, stop_outer_proxy(watched):
         await watched.start()
@@ -377,6 +379,7 @@ async def test_an_address_that_has_never_answered_pages_nobody(tmp_path: Path) -
         assert "cannot be checked from here" in findings["skip"]
 
 
+@pytest.mark.slow
 async def test_an_archived_heartbeat_room_is_reported_and_hides_no_full_disk(tmp_path: Path) -> None:
     async with prepare_server(tmp_path) as watched:
         await watched.start()

@@ -147,6 +147,7 @@ def test_frozen_part_is_replaced(household: Household, part: str) -> None:
     server.wait_healthy(*PARTS)
 
 
+@pytest.mark.slow
 def test_warnings_do_not_fail_the_container_probe(tmp_path: Path) -> None:
     def run_probe(**variables: str) -> int:
         environment = server.shell.environment | {"PATH": str(Path(sys.executable).parent)} | variables
@@ -244,6 +245,7 @@ def test_first_source_belongs_to_the_server_before_the_gateway_runs(household: H
 
 
 @pytest.mark.changes_bus
+@pytest.mark.slow
 def test_second_server_needs_a_handle_and_reports_a_gateway_that_it_does_not_run(
     household: Household, tmp_path: Path
 ) -> None:

@@ -39,6 +39,7 @@ def list_open(site: Site, title: str) -> list[Any]:
 
 
 @pytest.mark.deadlines("long")
+@pytest.mark.slow
 async def test_both_servers_page_and_the_second_pages_alone(site: Site) -> None:
     assert await site.send("disk")
     await site.assert_buzzes("disk", "Both servers run")

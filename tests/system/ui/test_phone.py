@@ -419,6 +419,7 @@ async def subscribed_phone(story: Story) -> AsyncIterator[tuple[Page, list[Subsc
         yield page, subscribers
 
 
+@pytest.mark.slow
 async def test_a_push_outage_keeps_the_subscription(story: Story) -> None:
     async with subscribed_phone(story) as (page, subscribers):
         story.service.status = 503
@@ -654,6 +655,7 @@ async def test_pairing_and_chat_in_webkit(story: Story, tmp_path: Path) -> None:
         await webkit.find(".pair")
 
 
+@pytest.mark.slow
 async def test_ten_tabs_share_the_six_connections_of_http_1(story: Story) -> None:
     async def check_all_tabs_receive(text: str) -> None:
         await story.room.send(text)
@@ -687,6 +689,7 @@ async def test_ten_tabs_share_the_six_connections_of_http_1(story: Story) -> Non
         assert errors == []
 
 
+@pytest.mark.slow
 async def test_unpairing_does_not_wait_for_the_service_worker(story: Story) -> None:
     pairings = story.pairings
     async with launch_chromium("--ignore-certificate-errors") as browser, story.running():

@@ -24,6 +24,7 @@ async def invite_with_link(page: Page, handle: str) -> tuple[str, Locator]:
     return link, page.get_by_role("row").filter(has_text=handle)
 
 
+@pytest.mark.slow
 async def test_a_link_is_open_until_someone_has_opened_it(tmp_path: Path) -> None:
     async with start(Server(tmp_path), "--domain", "home.localhost") as (setup_link, visitors):
         page = await visitors.open(setup_link)
@@ -45,6 +46,7 @@ async def test_a_link_is_open_until_someone_has_opened_it(tmp_path: Path) -> Non
         await see(await visitors.open(bobs_link, **PHONE), "This link has been used, or has expired")
 
 
+@pytest.mark.slow
 async def test_a_frozen_gateway_fails_a_sources_test_and_the_self_test(tmp_path: Path) -> None:
     server = Server(tmp_path)
     async with start(server) as (setup_link, visitors):

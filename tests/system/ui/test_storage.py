@@ -18,6 +18,7 @@ def cell(page: Page, room: str, column: str) -> Locator:
     return page.get_by_role("row").filter(has_text=room).locator(f"[data-label='{column}']")
 
 
+@pytest.mark.slow
 async def test_sizes_after_a_restart_and_a_purge(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bootstrap()
     async with node.connect_as("ada") as ada:

@@ -22,6 +22,7 @@ from unibus import UnibusError
 from unibus._util.tasks import backoff_delays, cancel_tasks, for_each
 from unibus.client._http.api import ControlApi
 from unibus.client._logs.follower import LogFollower
+from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.dialer import BrokerLocator, NatsAddress, nats_addresses
 from unibus.client._nats.manager import ConnectionManager, RoomAccess
 from unibus.client._sending.outbox import ACK_TIMEOUT, SEND_TIMEOUT
@@ -29,6 +30,7 @@ from unibus.crypto.identity import IdentityKeys
 from unibus.model.records import DIRECTORY, Head
 
 CONCURRENT_LOGINS = 20
+MAX_CONNECTION_ATTEMPTS = 100
 _OUTAGE_ERRORS = (NatsError, OSError, UnibusError)
 
 
@@ -107,6 +109,24 @@ class _Logs:
         await self._api.get_records(name, self._heads[name].sequence)
 
 
+class _PacedManager(ConnectionManager):
+    """Skips its attempt to connect while many other machines of this process are making theirs.
+
+    Real machines each have a CPU. One process that makes all their handshakes at once misses its own timeouts.
+    """
+
+    _attempts = 0
+
+    async def _connect(self) -> BrokerConnection:
+        if _PacedManager._attempts >= MAX_CONNECTION_ATTEMPTS:
+            raise TimeoutError
+        _PacedManager._attempts += 1
+        try:
+            return await super()._connect()
+        finally:
+            _PacedManager._attempts -= 1
+
+
 class LightClient:
     """Keeps one machine connected, from `open` until `close`."""
 
@@ -116,7 +136,7 @@ class LightClient:
         self._api = ControlApi(url, identity.signing, time.time)
         self._api.bus = machine.bus
         self._logs = _Logs(self._api, machine.heads)
-        self._connections = ConnectionManager(
+        self._connections = _PacedManager(
             identity.nats_login(machine.bus, identity.device.nkey),
             cast("BrokerLocator", _Locator(self._api)),
             cast("RoomAccess", self._logs),

@@ -113,10 +113,13 @@ async def test_write_an_answer_replies_even_after_leaving_the_room(chat: Chat) -
     await check_variants(page, "write-an-answer", "Replying to bob: Which region?")
 
     await visit(page, "People")
+    await page.route("**/items?*", lambda route: route.abort())  # the answer need not wait for the question's state
     await page.reload()
     await visit(page, "ops")
     await see(page, "Replying to bob: Which region?")
+    await expect(composer(page)).to_have_value("eu-west")
     await composer(page).press("Enter")
+    await expect(composer(page)).to_have_value("")
     assert await region == "eu-west"
     await expect(page.locator(".pending, .replying")).to_have_count(0)
 

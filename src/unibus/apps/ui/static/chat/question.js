@@ -187,6 +187,9 @@ export function useTypedChoice(text, reply, store, questions) {
     if (reply) return { answers: true, shown };
     return { answers: true, shown, message, choice: choiceOf(message), cancel };
   }
+  // The question may well be open. If it is not, the outbox says that the answer did not count.
+  const isStateLoading = reply?.question?.for_me && !questions.data?.[reply.id];
+  if (message && isStateLoading && !approves) return { answers: true };
   if ((!message || isOpen(message)) && store.messages.some((other) => isOpen(other) && choiceOf(other)))
     return { problem: "This is not a reply to a question. To answer one, use its buttons." };
   const missed = message ?? (!reply && store.messages.filter(isRecent).findLast(choiceOf));

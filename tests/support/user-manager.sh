@@ -3,8 +3,8 @@
 # Usage: user-manager.sh USER UID HOME PYTHON_PREFIX
 #
 # Must run in its own cgroup and in new cgroup, mount, network and PID namespaces, so that the real machine is unchanged.
-# PYTHON_PREFIX is made accessible even if it is inside a private directory. The host is 10.250.0.1, and
-# `ip netns exec neighbour` runs a command on a second host, 10.250.0.2.
+# PYTHON_PREFIX is made accessible even if it is, or links to, a path inside a private directory. The host is 10.250.0.1,
+# and `ip netns exec neighbour` runs a command on a second host, 10.250.0.2.
 set -eu
 user=$1 uid=$2 home=$3 python=$4
 run=/run/user/$uid
@@ -30,19 +30,24 @@ done
 echo "$user:x:$uid:$uid::$home:/bin/sh" >>/etc/passwd
 echo "$user:x:$uid:" >>/etc/group
 
-private_dir=
-parent=$python
-while [ "$parent" != / ]; do
-	case $(stat -c %A "$parent") in *x) ;; *) private_dir=$parent ;; esac
-	parent=$(dirname "$parent")
+# Cover the outermost directory above $1 that the user cannot enter.
+cover_private_parent() {
+	private_dir=
+	parent=$1
+	while [ "$parent" != / ]; do
+		[ ! -e "$parent" ] || case $(stat -c %A "$parent") in *[xt]) ;; *) private_dir=$parent ;; esac
+		parent=$(dirname "$parent")
+	done
+	[ -z "$private_dir" ] || mount -t tmpfs -o mode=755 tmpfs "$private_dir"
+}
+
+mkdir /run/user/python
+mount --bind "$python" /run/user/python
+for prefix in "$(realpath "$python")" "$python"; do
+	cover_private_parent "$prefix"
+	[ -e "$prefix" ] || { mkdir -p "$prefix" && mount --bind /run/user/python "$prefix"; }
 done
-if [ -n "$private_dir" ]; then
-	mkdir /run/user/python
-	mount --bind "$python" /run/user/python
-	mount -t tmpfs -o mode=755 tmpfs "$private_dir"
-	mkdir -p "$python"
-	mount --move /run/user/python "$python"
-fi
+umount /run/user/python
 
 ip link set lo up
 mkdir -p /run/netns

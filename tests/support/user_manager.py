@@ -37,7 +37,7 @@ class UserManager:
         join_cgroup = 'echo $$ >"$1/cgroup.procs"; shift; exec "$@"'
         namespaces = ("unshare", "--cgroup", "--mount", "--net", "--pid", "--fork", "--kill-child")
         command: tuple[str | Path, ...] = ("/bin/sh", "-c", join_cgroup, "sh", self._cgroup, *namespaces)
-        self._process = subprocess.Popen((*command, "sh", _SCRIPT, USER, str(UID), self.home, PYTHON.parent.parent))
+        self._process = subprocess.Popen((*command, "sh", _SCRIPT, USER, str(UID), self.home, sys.base_prefix))
         try:
             children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children")
             wait_until(lambda: bool(children.read_text().split()), "a process in the namespaces")

@@ -13,9 +13,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.frozen import scenario, server, services
+from tests.frozen import remote, scenario, server, services
 from tests.support.paths import ROOT
 from unibus import __version__
+from unibus.server.daemon.tls.auto import CERTIFICATE_FILE
+from unibus.server.store.node_ca import CA_DIR
 
 FROZEN = Path(__file__).parent
 STORES = ("sqlite", "kv")
@@ -40,8 +42,7 @@ def hash_vectors() -> list[str]:
 def unpack(archive: Path, base: Path) -> None:
     """Unpack `home`, and `data` if there is one, into `base`."""
     with tarfile.open(archive) as tar:
-        tar.extraction_filter = lambda member, _: member  # our own archives; Debian 12 lacks the named filters
-        tar.extractall(base)  # noqa: S202
+        tar.extractall(base, filter="fully_trusted")  # noqa: S202 - our own archives
     for path in base.glob(_FILES_WITH_PATHS):
         path.write_bytes(path.read_bytes().replace(_BASE, bytes(base)).replace(_PYTHON, os.fsencode(sys.executable)))
 
@@ -101,6 +102,11 @@ def main() -> None:
                 if store == "sqlite":  # these files are the same for both
                     services.create(home)
             _pack(base, output / f"{store}.tar.xz")
+        base = Path(scratch, "remote").resolve()
+        with remote.run_node(base) as home:
+            remote.create(home)
+        (base / "data" / CA_DIR / CERTIFICATE_FILE).unlink()  # it names this machine, and the node issues a new one
+        _pack(base, output / "remote.tar.xz")
         freeze_server(Path(scratch, "server").resolve(), output / "server.tar.xz")
         (output / "vectors.txt").write_text("".join(f"{line}\n" for line in hash_vectors()))
         shutil.copytree(output, FROZEN / __version__, dirs_exist_ok=True)

@@ -8,7 +8,7 @@ import pytest
 from packaging.version import Version
 
 import unibus.sync
-from tests.frozen import scenario, server, services
+from tests.frozen import remote, scenario, server, services
 from tests.frozen.archives import FROZEN, freeze_server, hash_vectors, unpack
 from tests.support.restore import restore_backdated
 
@@ -71,6 +71,18 @@ def test_backup(version: str, tmp_path: Path) -> None:
     asyncio.run(restore_backdated(tmp_path / "home" / "bus.backup", tmp_path / "data"))
     with scenario.run_node(tmp_path) as home:
         scenario.check_and_extend(home)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("source", ["data directory", "backup"])
+@pytest.mark.parametrize("version", [it for it in VERSIONS if (FROZEN / it / "remote.tar.xz").exists()])
+def test_node_ca_and_delayed_jobs(version: str, source: str, tmp_path: Path) -> None:
+    unpack(FROZEN / version / "remote.tar.xz", tmp_path)
+    if source == "backup":
+        shutil.rmtree(tmp_path / "data")
+        asyncio.run(restore_backdated(tmp_path / "home" / "bus.backup", tmp_path / "data"))
+    with remote.run_node(tmp_path) as home:
+        remote.check(home)
 
 
 @pytest.fixture(scope="module", params=[*(it for it in VERSIONS if not it.startswith(("0.1.", "0.2."))), "unreleased"])

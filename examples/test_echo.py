@@ -1,4 +1,4 @@
-"""Test a bot on a real, temporary bus: pytest examples/test_echo.py."""
+"""Test a bot on a real, temporary bus: python -m pytest examples/test_echo.py."""
 
 from examples.echo import bot
 

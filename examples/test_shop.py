@@ -1,4 +1,4 @@
-"""Test a web application on a real, temporary bus: pytest examples/test_shop.py."""
+"""Test a web application on a real, temporary bus: python -m pytest examples/test_shop.py."""
 
 from uuid import uuid4
 

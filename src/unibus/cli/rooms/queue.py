@@ -171,7 +171,9 @@ def _parse_due_time(text: str) -> datetime:
     if "-" in text:  # otherwise a mistyped number could pass as a date
         with suppress(ValueError, OverflowError):
             return datetime.fromisoformat(text).astimezone()
-    raise InvalidInputError(f"invalid time {text!r}: use 2030-01-31T09:00, or 2030-01-31T09:00+01:00 with a zone")
+    raise InvalidInputError(
+        f"invalid time {text!r}: give a time within a year, in the form 2030-01-31T09:00 or 2030-01-31T09:00+01:00"
+    )
 
 
 def _print_reply(reply: Message) -> None:

@@ -192,9 +192,8 @@ def is_acknowledged(future: PublishFuture) -> bool:
 def check_size(data: bytes) -> None:
     """Raise `TooLargeError` if a message does not fit in a frame."""
     if len(data) > MAX_MESSAGE_BYTES:
-        raise TooLargeError(
-            f"a message is at most {MAX_MESSAGE_BYTES} bytes, got {len(data)}; split it or upload a blob"
-        )
+        # The error gives no size, because a reader of lines passes on only the start of a longer line.
+        raise TooLargeError(f"a message is at most {MAX_MESSAGE_BYTES} bytes; split it or upload a blob")
 
 
 class Batcher:

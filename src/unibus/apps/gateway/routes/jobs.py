@@ -130,8 +130,8 @@ def _parse_delay(text: str) -> tuple[float | None, datetime | None]:
         if (due_at := datetime.fromisoformat(text)).tzinfo is not None:
             return None, due_at
     raise InvalidInputError(
-        f"invalid delay {text!r:.80}: give one number of seconds, duration such as 30m, or time with a zone such as "
-        "2030-01-31T09:00Z (in a URL, write + as %2B)"
+        f"invalid delay or time {text!r:.80}: give one number of seconds, duration such as 30m, or time with a zone "
+        "such as 2030-01-31T09:00Z (in a URL, write + as %2B)"
     )
 
 

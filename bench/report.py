@@ -165,13 +165,15 @@ def main(results: Path, page: Path) -> None:
     if not marker:
         raise click.ClickException(f"{page} must contain {START} and {END}")
     draw_chart(reports, page.parent / CHART)
+    charts = [f"![Relative speed]({CHART})"]
     if GROWTH_ROW in reports:
         draw_growth(reports[GROWTH_ROW], page.parent / GROWTH_CHART)
+        charts.append(f"![Six costs of a bus, by its number of machines]({GROWTH_CHART})")
     environments = {
         ", ".join(f"{key}: {report.environment.get(key)}" for key in ("cores", "python", "nats-server", "workload"))
         for report in reports.values()
     }
-    parts = [START, format_table(reports), *sorted(environments), f"![Relative speed]({CHART})", END]
+    parts = [START, format_table(reports), *sorted(environments), *charts, END]
     page.write_text(before + "\n\n".join(parts) + after)
 
 

@@ -198,6 +198,7 @@ async def test_nights_leave_out_reports_until_there_is_space_again(small_disk: P
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(400)
 async def test_300_short_lived_rooms(small_disk: Path, key: Path, tmp_path: Path) -> None:
     async def add_room(number: int) -> None:
         room = await create_room(host.ada, f"machine-{number}")

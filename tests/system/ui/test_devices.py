@@ -150,7 +150,7 @@ async def test_link_and_revoke(bus: EmptyBus, open_page: OpenPage, tmp_path: Pat
     await see(laptop, "No invites yet")
     await visit(laptop, "Audit log")
     await laptop.get_by_label("Contains").press_sequentially("device.\n")
-    await expect(laptop.get_by_role("row").filter(has_text="device.revoke")).to_contain_text("ada using laptop")
+    await expect(laptop.get_by_role("row").filter(has_text="Revoke a device")).to_contain_text("ada using laptop")
     await check_variants(laptop, "audit-devices", "ada/spare")
 
 

@@ -71,7 +71,8 @@ def test_refusal_upgrade_and_way_back_lose_no_message(operator: Operator) -> Non
     assert "3.11" in operator.hosts.run_on("n1", f"/opt/unibus/{old}/bin/python --version")
     before = describe_nodes(operator)
 
-    refusal = operator.run("git pull --quiet && make install")
+    operator.run_ok("git pull --quiet")  # a slow checkout prints its progress, even with --quiet
+    refusal = operator.run("make install")
     assert refusal.returncode != 0
     assert refusal.stderr.startswith("unibus needs Python 3.15")
     assert "3.11" in operator.run_ok(".venv/bin/python --version").stdout

@@ -1,4 +1,4 @@
-"""Builds the previous release, which is the last in tests/frozen/releases.txt."""
+"""Builds the previous release, which is the last in tests/frozen/releases.txt before the current version."""
 
 import asyncio
 import os
@@ -14,9 +14,10 @@ from filelock import FileLock
 from tests.frozen.archives import read_releases
 from tests.support.daemon import Launcher
 from tests.support.paths import ROOT
+from unibus import __version__
 
 BUILDS = ROOT / "build" / "compat"
-PREVIOUS = list(read_releases())[-1]
+PREVIOUS = [version for version in read_releases() if version != __version__][-1]
 
 
 def launcher_of(bin_dir: Path) -> Launcher:

@@ -22,9 +22,5 @@ def read_tree(directory: Path) -> dict[Path, bytes]:
 
 
 def find_files(directory: Path, pattern: str = "*") -> list[Path]:
-    """Return the files below `directory` whose paths end with the glob `pattern`.
-
-    In Python 3.11, `Path.rglob` fails if a directory disappears, as nats-server's directory for each batch does.
-    """
-    paths = (Path(parent, name) for parent, _, names in os.walk(directory) for name in names)
-    return [path for path in paths if path.match(pattern) and path.is_file()]
+    """Return the files below `directory` whose paths end with the glob `pattern`."""
+    return [path for path in directory.rglob(pattern) if path.is_file()]

@@ -4,7 +4,7 @@ from functools import cache
 lazy from hashlib import sha256
 lazy from pathlib import Path
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 _CODE_SUFFIXES = frozenset({".py", ".js", ".css", ".html"})
 

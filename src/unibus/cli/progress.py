@@ -20,7 +20,7 @@ def progress_bar(*, transfer: bool = False) -> Iterator[Callable[[str, int, int 
     Yields:
         A callback that takes the stage's name, the amount completed and the total, if known.
     """
-    if not sys.stderr.isatty():  # before rich 14.3, even a disabled bar prints an empty line
+    if not sys.stderr.isatty():
         yield lambda _stage, _completed, _total: None
         return
 

@@ -18,7 +18,7 @@ from unibus.ops.systemd.host import UnitState
 from unibus.ops.systemd.manager import ServiceManager
 from unibus.ops.systemd.units import Service
 
-OLD = "0.9.0-0123456789ab-012345"
+OLD = "0.10.0-0123456789ab-012345"
 NEW = "1.0.0-0123456789ab-012345"
 
 

@@ -1,16 +1,14 @@
 """The previous release's workers share a queue with today's. Run by `make test-compat`."""
 
-import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
 
 import pytest
 
-from tests.frozen.scenario import Home, fetch, run_node
+from tests.frozen.scenario import Home, run_node
 from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -100,50 +98,3 @@ def test_old_worker_agrees_that_five_stops_have_failed_a_job(old: Path, home: Ho
     [job] = old_home.run("queue show jobs --queue q")
     assert job["state"] == "failed"
     assert "stopped 5 times" in job["error"]
-
-
-def test_delayed_jobs_survive_an_upgrade_of_the_workers_and_the_way_back(old: Path, home: Home) -> None:
-    old_home = Home(home.path, home.url, [old])
-
-    def delay(text: str, duration: str = "1s") -> None:
-        home.run(f"queue submit jobs --queue q --no-wait --delay {duration} {text}")
-
-    with working(old_home, "q", "old"):
-        delay("tomorrow", "1d")
-        delay("first")
-        # Enough frames for the old worker to write a checkpoint, which knows nothing of the delayed jobs.
-        home.user("ada").run_ok("send", "jobs", stdin=b"filler\n" * 100)
-        wait_until(lambda: len(jobs_of(home, "old")) == 100, "the old worker's jobs")
-        with working(home, "q", "new"):
-            home.run("queue submit jobs --queue q --delay 1s second")
-            home.run("queue submit jobs --queue q mixed")
-    delay("third")
-    with working(old_home, "q", "back"):
-        old_home.run("queue submit jobs --queue q rolled-back")
-    with working(home, "q", "again"):
-        wait_until(lambda: states_of(home, "q") == ["waiting"], "the last delayed job")
-    assert sorted(jobs_of(home, "old") + jobs_of(home, "new")) == [*["filler"] * 100, "first", "mixed", "second"]
-    assert (jobs_of(home, "back"), jobs_of(home, "again")) == (["rolled-back"], ["third"])
-
-
-def test_old_gateway_grants_a_token_for_jobs_nothing_and_keeps_it(old: Path, home: Home) -> None:
-    old_home = Home(home.path, home.url, [old])
-    (first,) = home.run("gateway init --room jobs --room alerts")
-    (token,) = home.run("gateway token add shop --queue jobs/mail --worker ada --write alerts", "gateway")
-
-    def post(url: str) -> int:
-        try:
-            fetch(url, token["token"], b"tea")
-        except HTTPError as error:
-            with error:
-                return error.code
-        return 200
-
-    with old_home.running("gateway", "gateway", "--port=0") as gateway:
-        url = json.loads(gateway.stdout.readline())["url"]
-        paths = ("v1/jobs/jobs/mail", "jobs?queue=mail", first["rooms"]["jobs"], "alerts")
-        assert [post(f"{url}/{path}") for path in paths] == [404, 403, 403, 200]
-    old_home.run("gateway token budget shop --messages 2M", "gateway")
-    with home.running("gateway", "gateway", "--port=0") as gateway:
-        url = json.loads(gateway.stdout.readline())["url"]
-        assert post(f"{url}/v1/jobs/jobs/mail") == 200

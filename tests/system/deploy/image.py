@@ -32,9 +32,6 @@ PACKAGES = (
 )
 _EMULATED_PACKAGES = "dbus,openssh-server,python3-venv,rsync,systemd,systemd-sysv"  # few, because emulation is slow
 PYTHON_PREFIX = "/opt/python"
-REMOVE_PYTHON = f"rm /usr/local/bin/{PYTHON}"
-"""Leaves a host with only Debian's Python."""
-INSTALL_PYTHON = f"ln -s {PYTHON_PREFIX}/bin/{PYTHON} /usr/local/bin/"
 REPLACE_PYTHON = f"cd {PYTHON_PREFIX}/bin && mv {PYTHON} replacement && ln -sf $PWD/replacement /usr/local/bin/{PYTHON}"
 """Moves a host's Python 3.15, as reinstalling it can. The releases that were built with it no longer start."""
 EMULATE_SCRIPT = """\

@@ -1,4 +1,4 @@
-"""A cluster of the previous release on Debian's Python: the upgrade waits for Python 3.15, and can be undone.
+"""A cluster of the previous release is upgraded under load, and goes back.
 
 Run by `make test-compat`.
 """
@@ -13,7 +13,7 @@ from tests.support.paths import ROOT
 from tests.system.compat.releases import PREVIOUS
 from tests.system.deploy.checkout import Operator, commit, create_origin, git
 from tests.system.deploy.hosts import Hosts
-from tests.system.deploy.image import INSTALL_PYTHON, REMOVE_PYTHON, add_wheels_script
+from tests.system.deploy.image import add_wheels_script
 from tests.system.deploy.test_releases_hosts import ADDRESSES, get_running_release
 from tests.system.deploy.test_runbook_hosts import host_steps, keep_sending, read_texts, section
 
@@ -24,7 +24,7 @@ REQUIRE_HA = "unibus cluster posture --require-ha deploy/cluster/nodes.local.env
 
 @pytest.fixture
 def operator(tmp_path: Path) -> Iterator[Operator]:
-    """Yield an operator who has installed the previous release, without Python 3.15. `git pull` brings today's code."""
+    """Yield an operator who has installed the previous release. `git pull` brings today's code."""
     release_commit = read_releases()[PREVIOUS]
     origin = tmp_path / "origin"
     create_origin(origin)
@@ -34,9 +34,6 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
     with Hosts(tmp_path / "hosts", ADDRESSES) as hosts:
         operator = Operator(tmp_path, None, hosts)
         operator.checkout.mkdir()
-        operator.run_as_root(REMOVE_PYTHON)
-        for name in ADDRESSES:
-            hosts.run_on(name, REMOVE_PYTHON)
         operator.run_as_root(add_wheels_script(release_commit))
         operator.run_ok("git clone --quiet ~/origin . && make install")
         operator.environment["PATH"] = operator.run_ok("printf %s $PWD/.venv/bin:$PATH").stdout
@@ -51,49 +48,22 @@ def find_common_release(operator: Operator) -> str:
     return release
 
 
-def describe_nodes(operator: Operator) -> list[str]:
-    """Return each node's process, and the name, size and time of its installed files."""
-    script = "systemctl show -p MainPID membershipd-cluster && find /opt/unibus -maxdepth 2 -printf '%p %s %T@\\n'"
-    return [operator.hosts.run_on(name, script) for name in ADDRESSES]
-
-
 def create_bus(operator: Operator) -> None:
     operator.write_nodes_file()
     operator.run_ok("unibus cluster up --yes --admin ada")
     operator.run_ok("unibus room create ops && unibus send ops hello")
 
 
-def test_refusal_upgrade_and_way_back_lose_no_message(operator: Operator) -> None:
+def test_upgrade_and_way_back_lose_no_message(operator: Operator) -> None:
     create_bus(operator)
     old = find_common_release(operator)
     assert PREVIOUS in operator.hosts.run_on("n1", f"/opt/unibus/{old}/bin/unibus --version")
-
-    assert "3.11" in operator.hosts.run_on("n1", f"/opt/unibus/{old}/bin/python --version")
-    before = describe_nodes(operator)
-
-    operator.run_ok("git pull --quiet")  # a slow checkout prints its progress, even with --quiet
-    refusal = operator.run("make install")
-    assert refusal.returncode != 0
-    assert refusal.stderr.startswith("unibus needs Python 3.15")
-    assert "3.11" in operator.run_ok(".venv/bin/python --version").stdout
-    operator.run_as_root(INSTALL_PYTHON)
-    operator.run_ok("make install")
-
-    with keep_sending(operator, "refused"):
-        assert "python3.15 is missing on n1, n2, n3: install" in operator.run_error("unibus cluster up --yes")
-        operator.hosts.run_on("n1", INSTALL_PYTHON)
-        operator.hosts.run_on("n2", INSTALL_PYTHON)
-        operator.hosts.run_on("n3", "cp -a /opt/python /home && ln -s /home/python/bin/python3.15 /usr/local/bin")
-        assert "python3.15 is missing on n3: install" in operator.run_error("unibus cluster up --yes --allow-downtime")
-    assert describe_nodes(operator) == before
-    operator.hosts.run_on("n3", f"{REMOVE_PYTHON} && {INSTALL_PYTHON}")
 
     with section(operator, "Upgrade, or change a setting") as run:
         run("git pull && make install")
         with keep_sending(operator, "upgrade"):
             steps = host_steps(run("unibus cluster up --yes"))
     assert steps[-3:] == [f"{name} restart" for name in ADDRESSES]
-    assert "3.15" in operator.hosts.run_on("n1", f"/opt/unibus/{find_common_release(operator)}/bin/python --version")
     operator.run_ok(REQUIRE_HA)
 
     operator.run_ok("git checkout --quiet HEAD~ && make install")

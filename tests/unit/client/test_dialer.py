@@ -30,7 +30,7 @@ async def test_attempt_that_outlives_the_dial_closes_its_connection(connection: 
 
     async def connect(_address: NatsAddress, _on_challenge: Callable[[], None]) -> BrokerConnection:
         attempts.put_nowait(asyncio.current_task())
-        with suppress(asyncio.CancelledError):  # as nats-py can on Python 3.11
+        with suppress(asyncio.CancelledError):  # as nats-py can
             await asyncio.Future()
         interrupted.set()
         await proceed.wait()

@@ -161,19 +161,19 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServiceManager:
     return ServiceManager(tmp_path, print)
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.8.0"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.9.0"])
 def test_going_back_too_far_is_refused(manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch) -> None:
     older = add_release(manager.root, version)
     release.set_link(manager.root, release.PREVIOUS, older)
     monkeypatch.setattr(manager, "_build", lambda _: older)
-    message = f"cannot go back to {older.name}: this version goes back only as far as 0.9"
+    message = f"cannot go back to {older.name}: this version goes back only as far as 0.10"
     with pytest.raises(ConstraintError, match=message):
         manager.rollback()
     with pytest.raises(ConstraintError, match=message):
         manager.upgrade(Path("older.whl"))
 
 
-@pytest.mark.parametrize("version", ["0.9.0", "0.9.1.dev0", "0.10.0", "1.0.0"])
+@pytest.mark.parametrize("version", ["0.10.0", "0.10.1.dev0", "0.11.0", "1.0.0"])
 def test_rollback_to_a_supported_release(manager: ServiceManager, version: str) -> None:
     older = add_release(manager.root, version)
     release.set_link(manager.root, release.PREVIOUS, older)
@@ -181,7 +181,7 @@ def test_rollback_to_a_supported_release(manager: ServiceManager, version: str) 
     assert release.find(manager.root) == older
 
 
-@pytest.mark.parametrize("version", ["0.8.0", "0.9.0"])
+@pytest.mark.parametrize("version", ["0.9.0", "0.10.0"])
 def test_failed_upgrade_returns_to_any_release(
     manager: ServiceManager, version: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -220,6 +220,12 @@ def test_recipients_of_a_saved_backup(members: dict[str, object], tmp_path: Path
     job = {"name": "backup", "kind": "backup", "arguments": [script], "keep": 3, **members}
     (tmp_path / "services.json").write_text(json.dumps({"version": 1, "services": {"backup": job}}))
     assert Installation(tmp_path).services["backup"].recipients == ("age1new", "/my keys")
+
+
+def test_saved_backup_without_a_script_keeps_its_recipients(tmp_path: Path) -> None:
+    job = {"name": "backup", "kind": "backup", "recipients": ["age1new"], "keep": 3}
+    (tmp_path / "services.json").write_text(json.dumps({"version": 1, "services": {"backup": job}}))
+    assert Installation(tmp_path).services["backup"].recipients == ("age1new",)
 
 
 def test_network_variables_that_only_the_shell_has_are_found() -> None:

@@ -28,7 +28,7 @@ _SANDBOX = f"{NODE_UNIT}.d/10-install.conf"
 _READY_TIMEOUT = 90  # seconds; a restored node rejects requests for a minute
 _SERVER_READY_TIMEOUT = 180  # seconds; after the node, the other components have to reconnect
 _SETTLE_SECONDS = 3  # how long a command without a port must survive to count as started
-_OLDEST_TARGET = (0, 9)  # the oldest release that runs with this release's units and settings
+_OLDEST_TARGET = (0, 10)  # the oldest release that runs with this release's units and settings
 
 
 class ServiceManager(Installation):

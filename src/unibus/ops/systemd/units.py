@@ -243,13 +243,13 @@ def migrate_recipients(service: Service) -> None:
     """Set the `recipients` of a saved backup service from its script.
 
     The oldest lists of services have only the script, or `recipients` that name a key which has been replaced since.
-    If the script and `recipients` differ, the script therefore wins.
+    If the script and `recipients` differ, the script therefore wins. Without a script, `recipients` stay.
 
     Raises:
         ValueError: The script is damaged.
     """
     script = "".join(service.arguments)
-    if script == backup_script(service.recipients, service.keep):
+    if not script or script == backup_script(service.recipients, service.keep):
         return
     words = shlex.split(script.rpartition("; ls -r ")[0])
     options = [word for word in words if word.startswith("--encrypt-to=")]

@@ -96,7 +96,6 @@ class PeerTracker:
             receiving_from=self.kv.receiving_from() if self.kv is not None else None,
             space=(space.free, space.reserve) if space else None,
             disk_size=space.size if space else None,
-            floors=True,
         )
         return heartbeat.encode()
 

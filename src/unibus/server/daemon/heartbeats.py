@@ -47,7 +47,6 @@ class Heartbeat(BaseModel):
         receiving_from: The peers whose route to the node works, or None if the node cannot tell.
         space: The free and the reserved bytes of the node's fullest disk.
         disk_size: The size of the node's fullest disk, in bytes.
-        floors: Always true. A peer that reads this field purges by sender only if every node sends it.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -67,7 +66,6 @@ class Heartbeat(BaseModel):
     receiving_from: tuple[str, ...] | None = None
     space: tuple[int, int] | None = None
     disk_size: int | None = None
-    floors: bool = False
 
     def encode(self) -> bytes:
         """Serialize to JSON."""

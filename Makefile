@@ -65,7 +65,7 @@ test: $(TEST_TOOLS) ## unit tests, a story for each feature, and attacks; needs 
 	tests/run-in-memory 3 env $(PYTEST_IN_CI) -n 3
 
 test-integration: $(STAMP) ## all the integration tests that need no root
-	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "not root and not long" tests/integration
+	tests/run-in-memory 8 env $(PYTEST_IN_CI) -n 4 -m "not root and not long" tests/integration tests/attacks tests/project/test_docs.py tests/project/test_harness.py
 
 test-system: $(STAMP) ## the other integration tests, clusters, other clients and system tools; needs root, Debian packages and micromamba
 	@tests/install-packages $(PACKAGES)

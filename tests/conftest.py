@@ -62,7 +62,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     is_long_suite = any(item.get_closest_marker(name) for name in ("slow", "faults", "large"))
     if mark := item.get_closest_marker("deadlines"):
         deadlines.select(*mark.args)
-    elif is_long_suite or item.nodeid.startswith(("tests/system/", "tests/unit/")):
+    elif is_long_suite or item.nodeid.startswith(("tests/system/", "tests/unit/", "tests/project/")):
         deadlines.select("real")
     else:
         deadlines.select("long")

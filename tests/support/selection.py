@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 _TESTS = Path(__file__).parents[1]
-QUICK_FOLDERS = [_TESTS / name for name in ("unit", "vectors", "frozen", "stories", "integration/e2e/attacks")]
+QUICK_FOLDERS = [_TESTS / name for name in ("unit", "vectors", "frozen", "stories", "attacks", "project/source")]
 FOLDER_MARKS = {_TESTS / "system/chaos": pytest.mark.long, _TESTS / "system/agents": pytest.mark.slow}
 LONG_MARKS = {"slow", "large", "deploy", "faults", "desktop", "container", "release"}
 QUICK = "not system and not long"

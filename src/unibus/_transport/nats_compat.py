@@ -4,8 +4,9 @@ nats-server does not validate reply subjects or headers. In nats-py, a malformed
 the connection, usually without an error, and the announced size of a message is unbounded. Here malformed text is
 replaced and the message is still delivered, because a reader would take a dropped message for a gap.
 
-This is the only module that may use nats-py's private names. `tests/integration/test_nats_compat.py` lists the test
-that needs each name, and fails if nats-py changes a name. `HardenedClient` refuses a release that lacks a name.
+This is the only module that may use nats-py's private names. `tests/integration/transport/test_nats_compat.py`
+lists the test that needs each name, and fails if nats-py changes a name. `HardenedClient` refuses a release that lacks
+a name.
 """
 # ruff: noqa: SLF001 - see above
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.backup.test_omitted_rooms import back_up, create_room
+from tests.integration.bus.backup.test_omitted_rooms import back_up, create_room
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser
 from tests.system.compat.releases import launcher_of

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.household import COMMANDS, Deployment, walk_through
 from tests.support.push_service import PushService
 from tests.system.deploy.hosts import OPERATOR_ADDRESS
 from tests.system.deploy.server import ADDRESS, Server
 from tests.system.deploy.test_services import BACKUPS as BACKUP_GUIDE
 from tests.system.deploy.test_services import CHAT, install_package
 from tests.system.deploy.test_whole_server import SERVER_GUIDE
-from tests.system.household import COMMANDS, Deployment, walk_through
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(3600)]
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.bus.backup.test_omitted_rooms import create_room
 from tests.integration.cli.node.test_backup import list_names
-from tests.integration.e2e.backup.test_omitted_rooms import create_room
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser

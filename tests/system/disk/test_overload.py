@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.integration.e2e.faults.frame_proxy import intercept_frames
+from tests.integration.bus.faults.frame_proxy import intercept_frames
 from tests.stories.helpers import create_admin
 from tests.support.bus import RunningBus, run_bus
 from tests.support.clients import BusEndpoint

@@ -13,11 +13,11 @@ import pytest
 
 from tests.frozen.archives import read_releases
 from tests.support.cli import CliUser
+from tests.support.household import Deployment, walk_through
 from tests.support.paths import ROOT
 from tests.support.polling import wait_until
 from tests.support.push_service import PushService
 from tests.system.compat.releases import PREVIOUS
-from tests.system.household import Deployment, walk_through
 from tests.system.platforms.docker import CONTAINER, Project, build_image, import_base_image, run
 
 pytestmark = [pytest.mark.container, pytest.mark.timeout(1800)]

@@ -1,4 +1,4 @@
-"""Runs the recipes that need root or a large program. The others are in test_gateway_clients.py.
+"""Runs the recipes that need root or a large program. The others are in ../gateway/test_clients.py.
 
 The simulated host has the page's addresses and no other network, so no program can check for updates.
 Its user must be able to read the checkout.

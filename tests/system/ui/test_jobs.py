@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Locator, Page, expect
 
-from tests.integration.programs.test_queue import Recorder, wait_for_jobs, working
+from tests.integration.queues.test_queue import Recorder, wait_for_jobs, working
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.polling import eventually

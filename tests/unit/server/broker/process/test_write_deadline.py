@@ -1,4 +1,4 @@
-"""nats-server keeps writing to a slow reader. `tests/system/test_slow_line.py` shows that at the real speed."""
+"""nats-server keeps writing to a slow reader. `tests/system/network/test_slow_line.py` shows that at the real speed."""
 
 import json
 import os

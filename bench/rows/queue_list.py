@@ -16,8 +16,8 @@ from bench.support.commands import CommandLine
 from bench.support.counters import children_cpu_seconds, cpu_seconds
 from bench.testbed import Testbed
 from unibus import Client, Message, Room, connect
-from unibus._facade import open_queue_overview
 from unibus._util.tasks import cancel_tasks
+from unibus.client.room import open_queue_overview
 from unibus.crypto.identity import IdentityKeys
 
 COMMANDS = 3

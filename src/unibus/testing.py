@@ -22,7 +22,7 @@ from typing import Any, Self
 import pytest
 
 import unibus
-from unibus import _facade, sync
+from unibus import sync
 from unibus._machine.variables import CLIENT_NAMES, PREFIX
 from unibus._util.platforms import require_node_support
 from unibus.client._config.profiles import TEST_PROFILES_VARIABLE
@@ -31,6 +31,8 @@ from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
 from unibus.sync._loop_thread import Executor
 from unibus.sync._worker import call_any_handler
+lazy from unibus.client._config.identity_file import new_identity
+lazy from unibus.client.setup.bootstrap import create_bus
 
 __all__ = ["TemporaryBus", "unibus_bus"]
 
@@ -62,10 +64,10 @@ class TemporaryBus:
         with ExitStack() as stack:
             stack.callback(self.stop)
             self.start()
-            identity = _facade.new_identity(self.profile(admin).identity)
+            identity = new_identity(self.profile(admin).identity)
             token = (self._directory / "data" / "bootstrap-token").read_text()
             with ThreadPoolExecutor(1) as thread:  # this thread may already have an event loop
-                thread.submit(asyncio.run, _facade.create_bus(self.url, identity, token, admin)).result()
+                thread.submit(asyncio.run, create_bus(self.url, identity, token, admin)).result()
             self._admin = stack.enter_context(sync.connect(profile=self.profile(admin)))
             self.room = self._admin.create_room(self._room_name)
             for handle in others:
@@ -84,7 +86,7 @@ class TemporaryBus:
     def add_user(self, handle: str) -> unibus.Profile:
         """Add a user to the bus, but not to the room, and return their settings."""
         profile = self.profile(handle)
-        self._admin.admin.add_user(handle, _facade.new_identity(profile.identity).card())
+        self._admin.admin.add_user(handle, new_identity(profile.identity).card())
         return profile
 
     def run_bot(self, bot: unibus.Bot, handle: str = "bob") -> AbstractContextManager[None]:

@@ -36,7 +36,7 @@ _PARSED_FACTOR = 8  # memory per byte of headers or framing: aiohttp keeps them 
 _REQUEST_BYTES = 16 * 1024  # the objects of a pipelined request with many headers
 _MAX_BODY_BYTES = 2 * 2**20  # no handler keeps more of a stranger's body
 _REQUIRED_NAMES = ("_loop", "_messages", "_task_handler", "_upgraded", "_waiter", "finish_response", "handle_error")
-"""What `Connection` uses or overrides beyond aiohttp's documented interface."""
+"""What `ListenerConnection` uses or overrides beyond aiohttp's documented interface."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,9 +106,9 @@ class Listener:
             if response.status != HTTPStatus.SWITCHING_PROTOCOLS:
                 response.headers[hdrs.CONNECTION] = "close"  # aiohttp has already chosen the headers
 
-    def create_connection(self, server: web.Server) -> Connection:
+    def create_connection(self, server: web.Server) -> ListenerConnection:
         """Return the protocol of a new TCP connection."""
-        return Connection(server, self)
+        return ListenerConnection(server, self)
 
     @asynccontextmanager
     async def listen(
@@ -157,18 +157,18 @@ def _has_plain_framing(request: web.BaseRequest) -> bool:
 
 def mark_authenticated(request: web.BaseRequest) -> None:
     """Exempt a request from the limits on strangers, until its response is sent. Call this before reading its body."""
-    if isinstance(request.protocol, Connection):
+    if isinstance(request.protocol, ListenerConnection):
         request.protocol.mark_authenticated()
 
 
 @web.middleware
 async def _connection_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    if isinstance(request.protocol, Connection):
+    if isinstance(request.protocol, ListenerConnection):
         request.protocol.request_started(forwarded=hdrs.X_FORWARDED_FOR in request.headers)
     return await handler(request)
 
 
-class Connection(web.RequestHandler):
+class ListenerConnection(web.RequestHandler):
     """One client connection. If it is `over_limit`, it stays open for `linger_seconds`, to answer one request."""
 
     def __init__(self, server: web.Server, listener: Listener) -> None:

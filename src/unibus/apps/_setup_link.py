@@ -7,12 +7,12 @@ from pydantic import BaseModel
 
 from unibus import Profile
 from unibus._errors import describe_os_error
-from unibus._facade import draft_profile
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps.pager.phones.pairing import Pairings
+from unibus.client._config.profiles import draft_profile
 from unibus.errors import KeyStoreError, NotFoundError
 from unibus.profiles import resolve_profile
 

@@ -17,10 +17,13 @@ from datetime import UTC, datetime
 from pydantic import BaseModel, ValidationError
 
 from unibus import Alert, AlertState, Room, retry_outages
-from unibus._facade import MAX_QUEUES, IndexedJob, QueueOverview, QueueSummary, open_queue_overview
 from unibus._util.durations import format_period
 from unibus._util.text import shorten
 from unibus._util.times import UNIX_EPOCH
+from unibus.client._queues.job_index import IndexedJob
+from unibus.client._queues.overview import QueueOverview, QueueSummary
+from unibus.client._queues.rows import MAX_QUEUES
+from unibus.client.room import open_queue_overview
 from unibus.errors import ForbiddenError, InvalidInputError
 from unibus.model.alerts import QUIET, URGENT
 from unibus.model.paging import check_period

@@ -18,14 +18,17 @@ import click
 lazy import uvloop
 
 import unibus
-from unibus import _facade
 from unibus._util.platforms import LINUX, WINDOWS
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import defer_interrupt, pause_gc
 from unibus.errors import UnibusError
 lazy from unibus import Client, Profile, Room
-lazy from unibus._facade import IdentityKeys
 lazy from unibus.cli.log_handler import configure_logging, enable_wait_notice
+lazy from unibus.client._config.identity_file import load_identity
+lazy from unibus.client._config.profiles import known_node_urls, resolve_profile, tls_context_for
+lazy from unibus.client._http.nodes import parse_urls
+lazy from unibus.client.client import reuse_logs
+lazy from unibus.crypto.identity import IdentityKeys
 
 REQUEST_TIMEOUT = 5.0  # seconds
 CLUSTER_REQUEST_TIMEOUT = 30.0  # long enough for a leader election
@@ -63,7 +66,7 @@ class CliContext:
     def profile(self) -> Profile:
         """The effective settings: the saved profile, with the overrides applied."""
         configure_logging()  # resolving the profile may log warnings
-        return _facade.resolve_profile(self.profile_name, **self.overrides)
+        return resolve_profile(self.profile_name, **self.overrides)
 
     @property
     def url(self) -> str:
@@ -75,9 +78,9 @@ class CliContext:
         """The cluster's other nodes, for a diagnosis if the profile's nodes fail. An explicit URL has none."""
         if self.overrides["url"] is not None:
             return []
-        saved = _facade.parse_urls(self.url)
+        saved = parse_urls(self.url)
         try:
-            return _facade.known_node_urls(self.profile)[len(saved) :]
+            return known_node_urls(self.profile)[len(saved) :]
         except UnibusError:  # a diagnosis must not depend on the state file, which `unibus doctor` checks
             return []
 
@@ -102,7 +105,7 @@ class CliContext:
 
     def load_identity(self) -> IdentityKeys:
         """Load the identity from its file."""
-        return _facade.load_identity(self.identity_path)
+        return load_identity(self.identity_path)
 
     def print_result(self, value: object, *lines: str) -> None:
         """Print `value` with --json, otherwise `lines`."""
@@ -135,14 +138,14 @@ class CliContext:
     @property
     def tls(self) -> ssl.SSLContext | None:
         """The TLS context for --ca and --client-cert, or None for the system defaults."""
-        return _facade.tls_context_for(self.profile)
+        return tls_context_for(self.profile)
 
     @asynccontextmanager
     async def connect(self, *, bot: bool = False) -> AsyncIterator[Client]:
         """Connect to the bus, and print the bus's id on first contact."""
         enable_wait_notice()
         import_client()
-        timeout = timeout_for(",".join(_facade.known_node_urls(self.profile)))
+        timeout = timeout_for(",".join(known_node_urls(self.profile)))
         timeouts: dict[str, Any] = {"timeout": timeout} | self._timeouts
         async with unibus.connect(
             profile=self.profile,
@@ -157,7 +160,7 @@ class CliContext:
 
         async def with_client() -> T:
             async with self.connect() as client:
-                _facade.reuse_logs(client, MAX_LOG_AGE)
+                reuse_logs(client, MAX_LOG_AGE)
                 return await operation(client)
 
         return run_with_cleanup(with_client()) if cleanup else run(with_client())

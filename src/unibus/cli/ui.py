@@ -14,7 +14,6 @@ lazy import asyncio
 import click
 lazy from yarl import URL
 
-from unibus import _facade
 from unibus._errors import StartupError
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import MAX_HOSTED_USERS, ServerPorts
@@ -40,6 +39,7 @@ lazy from unibus.apps.ui.public.access import PublicOptions
 lazy from unibus.apps.ui.server import serve_ui, write_redirect
 lazy from unibus.apps.ui.session.account import Account
 lazy from unibus.cli.demo import run_daemon
+lazy from unibus.client._http.nodes import parse_urls
 
 DEFAULT_PUBLIC_PORT = ServerPorts().interface
 PING_URL_VARIABLE = "UNIBUS_PING_URL"
@@ -263,7 +263,7 @@ def check_public_url(cli: CliContext, text: str, *, on_bus_host: bool) -> str:
     # The interface must be able to start before the bus, so its listener repeats this check.
     with suppress(UnavailableError):
         cli.run_with_client(check_recovery_code)
-    if not on_bus_host and any(_is_this_machine(node.host or "") for node in _facade.parse_urls(cli.url)):
+    if not on_bus_host and any(_is_this_machine(node.host or "") for node in parse_urls(cli.url)):
         print_note("this machine also runs the bus: whoever controls it gets your keys, and can read all your rooms")
         if not (sys.stdin.isatty() and click.confirm("Serve phones from this machine anyway?", err=True)):
             raise InvalidInputError("nothing was started: use another machine, or pass --on-bus-host")

@@ -14,14 +14,13 @@ from tests.support.polling import eventually
 from tests.support.queues import TIMEOUT, Recorder, forge, wait_for_jobs, wait_for_state, working
 from tests.support.restore import restore_backdated
 from unibus import connect
-from unibus._facade import open_queue_overview
 from unibus.apps.queue_watch import describe_late
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._queues.events import LAST_PLACE, NO_PLACE, Mark, Release, Snapshot
 from unibus.client._queues.job import parse_job_id
 from unibus.client._queues.log import QueueLog
 from unibus.client.messages import START, queue_of
-from unibus.client.room import address_to_queue
+from unibus.client.room import address_to_queue, open_queue_overview
 from unibus.errors import InvalidInputError, JobError, NotFoundError
 from unibus.testing import TemporaryBus
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.support.polling import eventually, wait_until
 from tests.support.queues import forge, wait_for_jobs, wait_for_state, working
-from unibus._facade import open_queue_overview
 from unibus.client._queues.events import Update, parse_event
 from unibus.client.messages import START
+from unibus.client.room import open_queue_overview
 from unibus.errors import InvalidInputError, JobError
 
 pytestmark = pytest.mark.changes_bus

@@ -12,11 +12,12 @@ from tests.support.bus import run_bus
 from tests.support.polling import eventually
 from tests.support.queues import Open, Recorder, forge, send_all, wait_for_jobs, working
 from unibus import Room, connect, sync
-from unibus._facade import QueueOverview, open_queue_overview
 from unibus.client._queues.events import ClaimedJob, Purge, QueueEvent, Retry, Snapshot, Update, encode_event
 from unibus.client._queues.log import QueueLog
+from unibus.client._queues.overview import QueueOverview
 from unibus.client._queues.state import MAX_FAILED
 from unibus.client.messages import Receipt
+from unibus.client.room import open_queue_overview
 from unibus.crypto.identity import IdentityKeys
 from unibus.errors import JobError
 from unibus.testing import TemporaryBus

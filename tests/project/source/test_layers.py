@@ -30,8 +30,8 @@ FORBIDDEN_IMPORTS = (
     ("unibus.crypto", "unibus.model"),
     ("unibus.client._logs", "unibus.server.store"),
     ("unibus.server.daemon", "unibus.client._http"),
-    ("unibus.apps", "unibus.client.room"),
-    ("unibus.cli.rooms", "unibus.client._http"),
+    ("unibus.apps", "unibus.client._logs"),
+    ("unibus.cli.rooms", "unibus.client._nats"),
     ("unibus.apps.gateway", "unibus.ops.systemd"),
     ("unibus.ops.backups", "unibus.apps.ui.server"),
     # Within a package.

@@ -74,7 +74,7 @@ class Host:
     disk: Path
     bus: RunningBus
     ada: Client
-    job: nightly.Job
+    job: nightly.BackupJob
     output: list[str] = field(default_factory=list)
 
     def add_old_backups(self, count: int, size: int) -> None:
@@ -99,7 +99,7 @@ class Host:
 @asynccontextmanager
 async def run_host(disk: Path, key: Path) -> AsyncIterator[Host]:
     (disk / "backups").mkdir()
-    job = nightly.Job(disk / "backups", [read_recipient(key)], keep=30, root=disk, scratch=disk)
+    job = nightly.BackupJob(disk / "backups", [read_recipient(key)], keep=30, root=disk, scratch=disk)
     flags = ["--write-rate-per-user=0"]
     async with run_bus(disk / "node", *flags, users=["ada"], process=True) as bus, bus.connect_as("ada") as ada:
         yield Host(disk, bus, ada, job)

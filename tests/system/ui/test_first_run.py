@@ -20,7 +20,8 @@ from tests.system.ui.conftest import TIMEOUT_MS
 from tests.system.ui.pages import check_screen, check_variants, press, say, see, submit, visit
 from tests.system.ui.test_phone import FAKE_PUSH, PHONE, PRESS_BUTTON, PUSH_TOGETHER, STORY_TIMEOUT, tap
 from unibus._errors import BootstrapTokenError
-from unibus._facade import create_bus, read_token
+from unibus.client.setup.bootstrap import create_bus
+from unibus.crypto.invites import read_token
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(2 * STORY_TIMEOUT)]
 

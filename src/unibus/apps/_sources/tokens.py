@@ -196,7 +196,7 @@ async def grant_queues(
     return token.model_copy(update={"queues": tuple(granted)})
 
 
-class Revocation(BaseModel, frozen=True, extra="allow"):
+class RevokedToken(BaseModel, frozen=True, extra="allow"):
     """A revoked token whose alerts in the `rooms` with these ids the gateway has yet to resolve."""
 
     source: str
@@ -206,7 +206,7 @@ class Revocation(BaseModel, frozen=True, extra="allow"):
 
 class _Content(BaseModel):
     tokens: dict[str, Token] = {}  # by hash
-    revocations: list[Revocation] = []
+    revocations: list[RevokedToken] = []
     tests: dict[str, str] = {}  # by the hash of a test's secret, the name of the token that is being tested
 
     @computed_field
@@ -312,13 +312,13 @@ class TokenStore:
         with self._file.edit(revokes=True) as content:
             token = content.tokens.pop(content.find_hash(name))
             if rooms := sorted(set(token.write.values())):
-                content.revocations.append(Revocation(source=token.source, rooms=rooms, created_at=token.created_at))
+                content.revocations.append(RevokedToken(source=token.source, rooms=rooms, created_at=token.created_at))
 
-    def list_revocations(self) -> Sequence[Revocation]:
+    def list_revocations(self) -> Sequence[RevokedToken]:
         """Return the revoked tokens that may still have open alerts."""
         return self._file.load().revocations
 
-    def forget(self, revocation: Revocation) -> None:
+    def forget(self, revocation: RevokedToken) -> None:
         """Record that a revoked token has no open alert left."""
         with self._file.edit() as content:
             content.revocations = [other for other in content.revocations if other != revocation]

@@ -10,7 +10,6 @@ from aiohttp import web
 
 from unibus import Room
 from unibus._errors import NoQuorumError, StorageUnavailableError
-from unibus._facade import verify_room_key
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.text import sanitize
 from unibus.apps._sources.status import StatusFile
@@ -18,6 +17,7 @@ from unibus.apps._sources.tokens import PING_PREFIX, TOKEN_PREFIX, TokenStore
 from unibus.apps.gateway.access import find_token, read_secret
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.heartbeats import OwnCheck
+from unibus.client.room import verify_room_key
 from unibus.errors import (
     NotFoundError,
     QuotaExceededError,

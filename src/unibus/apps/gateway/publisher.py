@@ -21,7 +21,6 @@ from cachetools import FIFOCache
 
 from unibus import Attachment, Blob, Position, Receipt, Room, SendOptions
 from unibus._errors import StorageUnavailableError, UnreachableError
-from unibus._facade import address_to_queue
 from unibus.apps._sources.tokens import Token
 from unibus.apps.gateway.budgets import Budgets
 from unibus.apps.gateway.bus import Bus
@@ -36,6 +35,7 @@ from unibus.apps.gateway.drafts import (
     shorten_draft,
 )
 from unibus.apps.gateway.formats.payload import NEW_PART, hash_values
+from unibus.client.room import address_to_queue
 from unibus.errors import ConstraintError, QuotaExceededError, RollbackError, TooLargeError, UnibusError
 from unibus.model.sizes import FILE_OVERHEAD
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from unibus import Alert, Room
 from unibus.apps._sources.checks import check_name
-from unibus.apps._sources.tokens import Revocation, TokenStore
+from unibus.apps._sources.tokens import RevokedToken, TokenStore
 from unibus.apps.gateway.bus import Bus
 from unibus.errors import ConstraintError, ForbiddenError, NotFoundError, UnibusError
 from unibus.model.alerts import QUIET
@@ -34,7 +34,7 @@ async def resolve_revoked(bus: Bus, tokens: TokenStore) -> None:
         await asyncio.sleep(POLL_INTERVAL)
 
 
-async def _resolve_alerts(room: Room, revocation: Revocation, bus: Bus, tokens: TokenStore) -> None:
+async def _resolve_alerts(room: Room, revocation: RevokedToken, bus: Bus, tokens: TokenStore) -> None:
     source = revocation.source
     user_id = (await bus.client()).user_id
     items = await room.open_items(datetime.fromtimestamp(revocation.created_at, UTC))

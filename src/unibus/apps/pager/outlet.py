@@ -22,7 +22,7 @@ from unibus.apps.pager.rooms.feed import RoomFeed
 from unibus.apps.pager.rooms.kinds import KINDS, is_taken
 from unibus.apps.pager.rooms.state import Summary
 from unibus.apps.pager.rooms.unread import MAX_COUNT
-from unibus.apps.pager.rules.decision import Decision, Destination, Inputs, decide
+from unibus.apps.pager.rules.decision import Destination, Inputs, PagingDecision, decide
 from unibus.apps.pager.rules.notification import Notification, Reason, record_delivery
 from unibus.apps.pager.session import UserSession
 from unibus.apps.pager.system.backlog import ProblemBacklog
@@ -61,7 +61,7 @@ class Outlet:
         self._destination = Destination(merge_interval, replaces=replaces)
         rooms = {room_id: RoomRecord(dict.fromkeys(KINDS, feed.last)) for room_id, feed in session.feeds.items()}
         self._new_record = DestinationRecord(rooms)
-        self._decisions: dict[str, tuple[Inputs, Decision]] = {}  # the latest, by room id
+        self._decisions: dict[str, tuple[Inputs, PagingDecision]] = {}  # the latest, by room id
         self._announced: set[str] = set()  # the ids of the system's current notices that were delivered
         self._all_clears: dict[str, Notice] = {}  # that the delivered notices will end with, by tag
         self._backlog = ProblemBacklog()
@@ -163,7 +163,7 @@ class Outlet:
         self._session.changes.notify_in(wake_in)
         return due
 
-    def _decide_if_changed(self, room: Summary, own_gateway: str | None, now: float) -> Decision:
+    def _decide_if_changed(self, room: Summary, own_gateway: str | None, now: float) -> PagingDecision:
         room_id = room.room_id
         settings = self._session.preferences.notifications.for_room(room_id)
         if room_id in self._decisions:

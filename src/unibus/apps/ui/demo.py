@@ -11,7 +11,6 @@ from pathlib import Path
 import segno
 
 from unibus import Alert, Profile, Room, connect
-from unibus._facade import create_bus, new_identity
 from unibus._machine.server_layout import GATEWAY_NAME
 from unibus._util.tasks import cancel_tasks
 from unibus._util.text import MARKDOWN
@@ -21,6 +20,8 @@ from unibus.apps._sources.enrollment import open_own_room
 from unibus.apps._sources.management import LocalGateway
 from unibus.apps._sources.schedule import Schedule
 from unibus.apps._sources.tokens import CheckSettings, Token
+from unibus.client._config.identity_file import new_identity
+from unibus.client.setup.bootstrap import create_bus
 
 BOT = "opsbot"
 _OTHERS = ("bob", "carol", BOT)

@@ -12,7 +12,6 @@ import click
 lazy from yarl import URL
 
 import unibus
-from unibus import _facade
 from unibus._errors import StartupError, describe_os_error
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import GATEWAY_NAME, ServerPorts
@@ -38,6 +37,7 @@ lazy from unibus.apps._sources.management import LocalGateway, find_gateway_hand
 lazy from unibus.apps._sources.schedule import Schedule, build_schedule, suggest_grace
 lazy from unibus.apps._sources.tokens import Token, build_token, grant_queues
 lazy from unibus.apps.gateway.server import GatewayOptions, run_gateway
+lazy from unibus.model.names import check_handle
 lazy from unibus.server.daemon.tls.files import read_certified_key
 
 DEFAULT_PORT = ServerPorts().gateway
@@ -171,9 +171,9 @@ def init(cli: CliContext, rooms: tuple[str, ...], name: str, handle: str | None)
         profile, ids = await enroll(client, cli.profile, name, rooms, user)
         return user, profile, ids
 
-    _facade.check_handle(name)
+    check_handle(name)
     if handle is not None:
-        _facade.check_handle(handle)
+        check_handle(handle)
     is_default = name == GATEWAY_NAME and not _names_identity(cli)
     gateway = "unibus gateway" if is_default else f"unibus --profile {name} gateway"
     user, profile, ids = cli.run_with_client(enroll_gateway)

@@ -14,7 +14,6 @@ import click
 lazy from yarl import URL
 
 import unibus
-from unibus import _facade
 from unibus._util.durations import format_duration
 from unibus._util.platforms import WINDOWS
 from unibus.apps._agent_errors import LocalError, describe_for_model, local_errors
@@ -51,6 +50,9 @@ lazy from unibus.apps.hook.checks import TERMINAL_ADVICE, can_codex_type, is_tru
 lazy from unibus.apps.hook.transcript import watch_transcript
 lazy from unibus.apps.hook.watchdog import start_watchdog
 lazy from unibus.apps.pager.phones.pairing import hosted_profiles
+lazy from unibus.client._attention.asker import may_be_refused
+lazy from unibus.client._config.profiles import known_node_urls, resolve_profile
+lazy from unibus.model.names import check_handle
 
 MAX_TIMEOUT = 7 * 86_400  # seconds, as for any question
 CONNECT_SECONDS = 90  # for connecting, sending and closing, beyond the time for an answer
@@ -164,7 +166,7 @@ def _default_name(agent: Agent) -> str:
 
 
 def _ensure_profile(cli: CliContext, name: str, room: str, invite: str | None) -> Profile:
-    _facade.check_handle(name)
+    check_handle(name)
     if invite is not None:
         try:
             return redeem_invite(cli, invite, name)
@@ -223,7 +225,7 @@ async def _find_approvers(client: Client, room: Room, handles: tuple[str, ...]) 
 def _find_exposed_keys(cli: CliContext, client: Client, approvers: list[User]) -> Iterator[str]:
     """Yield a warning for each approver whose identity the agent could read from this Unix account's profiles."""
     handles = {user.id: user.handle for user in approvers}
-    owners = [*unibus.profiles.list_profiles(), _facade.resolve_profile()]
+    owners = [*unibus.profiles.list_profiles(), resolve_profile()]
     paths = {profile.identity for owner in owners for profile in (owner, *hosted_profiles(owner))}
     paths.add(cli.identity_path)
     for path in sorted(path for path in paths if path.is_file()):
@@ -371,7 +373,7 @@ class _Hook:
         elif decision.reply is not None:
             denial = f"{decision.reply.handle} denied this call"
             self.deny(call, f"{denial}: {decision.reason}" if decision.reason else f"{denial}.")
-        elif _facade.may_be_refused(decision):
+        elif may_be_refused(decision):
             self.deny(call, _UNREAD_REPLIES)
         elif decision.status == "expired":
             self.give_up(call, f"nobody answered within {format_duration(self.timeout)}")
@@ -402,7 +404,7 @@ class _Hook:
         with local_errors():
             # A loaded profile ignores the agent's UNIBUS_* variables.
             profile = unibus.profiles.load_profile(self.profile)
-        urls = _facade.known_node_urls(profile)
+        urls = known_node_urls(profile)
         may_be_electing = len(urls) > 1 and not all(map(_refuses_connections, urls))
         request_timeout = CLUSTER_REQUEST_TIMEOUT if may_be_electing else REQUEST_TIMEOUT
         return unibus.connect(profile=profile, bot=True, timeout=request_timeout)

@@ -5,7 +5,6 @@ lazy import asyncio
 
 import click
 
-from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus._util.decoding import decode_text
 from unibus._util.platforms import LINUX, require_server_support
@@ -24,6 +23,7 @@ from unibus.cli.output import (
     sanitize,
 )
 from unibus.errors import InvalidInputError, UnibusError
+lazy from unibus.client._config.profiles import known_node_urls
 lazy from unibus.client._http.health import fetch_advertised_urls, fetch_health
 lazy from unibus.client._http.nodes import format_url, merge_nodes, parse_urls
 lazy from unibus.deploy.cluster.nodes import parse
@@ -168,7 +168,7 @@ async def _probe(cli: CliContext, urls: list[str]) -> list[NodeReport]:
 async def _probe_cluster(cli: CliContext) -> list[NodeReport]:
     """Fetch the health of the profile's own nodes, followed by that of the cluster's other nodes."""
     own_nodes = parse_urls(cli.url)
-    known = _facade.known_node_urls(cli.profile)
+    known = known_node_urls(cli.profile)
     reports = await _probe(cli, known)
     # The state file lacks the nodes that have joined, or come back, since this client last connected.
     for url in [report.url for report in reports if report.health]:

@@ -13,7 +13,6 @@ from typing import Any
 import click
 
 import unibus
-from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.cluster.generate import pass_base, print_warnings
 from unibus.cli.context import CLUSTER_REQUEST_TIMEOUT, CliContext, pass_cli, run
@@ -33,6 +32,7 @@ lazy from unibus.deploy.hosts.health import find_unapplied_settings
 lazy from unibus.deploy.hosts.posture import HEADER, NodeReport, find_faults, format_row
 lazy from unibus.deploy.hosts.remote import Ssh
 lazy from unibus.deploy.hosts.runner import ClusterRunner
+lazy from unibus.model.names import check_handle
 
 ssh_config_option = click.option(
     "--ssh-config",
@@ -176,7 +176,7 @@ def up(
         report(node.name, summary if yes else f"would {summary}", command=command)
 
     if admin is not None:
-        _facade.check_handle(admin)
+        check_handle(admin)
     cluster = read_cluster(base)
     width = max(len("certificates"), *(len(node.name) for node in cluster.nodes))
     print_warnings(cluster.warnings)

@@ -6,13 +6,14 @@ from pathlib import Path
 
 import click
 
-from unibus._facade import check_blob_id, check_blob_name, format_size, normalize_blob_name, windows_file_name
 from unibus._util.files import shell_quote
 from unibus._util.platforms import WINDOWS
 from unibus.cli.context import CliContext, OutputPath, pass_cli
 from unibus.cli.output import examples, format_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
+from unibus.model.blobs import check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
+from unibus.model.sizes import format_size
 lazy from unibus import Blob, RejectedFrame, Room
 
 

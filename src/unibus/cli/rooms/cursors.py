@@ -4,12 +4,12 @@ import time
 
 import click
 
-from unibus import _facade
 from unibus._util.durations import format_duration, spell_period
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, local_time, print_note, sanitize
 lazy from unibus import Room
-lazy from unibus._facade import Lag
+lazy from unibus.client._reading.lag import Lag, measure_lag, save_interval
+lazy from unibus.client._state.cursors import list_cursors
 
 
 @click.command("cursors", epilog=examples("unibus room cursors", "unibus --profile collector --json room cursors"))
@@ -26,14 +26,14 @@ def cursors(context: click.Context, cli: CliContext) -> None:
     is not shown. The command does not disturb running readers. It exits with status 1 if a cursor's file is unreadable.
     """
     rooms = {room.id: room for room in cli.run_with_client(lambda client: client.rooms())}
-    saved, errors = _facade.list_cursors(cli.state_path)
+    saved, errors = list_cursors(cli.state_path)
     now = time.time()
     values = []
     rows = []
     for cursor in saved:
         room = rooms.get(cursor.room)
         max_age = room.retention.max_age if room else None
-        lag = _facade.measure_lag(cursor.read_until, max_age, now)
+        lag = measure_lag(cursor.read_until, max_age, now)
         values.append(
             {
                 "room": cursor.room,
@@ -58,7 +58,7 @@ def _describe_lag(lag: Lag, max_age: int | None) -> str:
     if lag.seconds is None:
         return "not yet"
     if lag.seconds == 0:
-        return f"within {format_duration(_facade.save_interval(max_age))}"
+        return f"within {format_duration(save_interval(max_age))}"
     return f"{format_duration(lag.seconds)} ago"
 
 

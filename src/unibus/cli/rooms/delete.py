@@ -5,7 +5,6 @@ import sys
 import click
 
 import unibus
-from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, print_line, print_note, with_global_options
@@ -13,6 +12,7 @@ from unibus.cli.rooms.tail.formats import print_message
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 lazy from unibus import Client, Message, Position, Room
+lazy from unibus.client.room import check_deletable
 
 MAX_SHOWN = 10
 
@@ -89,7 +89,7 @@ async def _fetch_frames(target: Room, room: str, wanted: list[Position], *, whol
                 f"`unibus tail {shell_quote(room)} --no-follow --positions` shows positions"
             )
         try:
-            _facade.check_deletable(target, chosen[0])
+            check_deletable(target, chosen[0])
         except ForbiddenError as error:
             raise ForbiddenError(f"nothing was deleted: {position} is from {chosen[0].handle}: {error}") from error
     return [message for frame in frames.values() for message in frame]

@@ -15,12 +15,13 @@ from tempfile import TemporaryDirectory
 from typing import IO, cast
 
 from unibus._errors import describe_os_error
-from unibus._facade import load_json, windows_file_name
 from unibus._util.platforms import WINDOWS
 from unibus.cli.output import print_note, sanitize
+from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError, JobError, NotFoundError
+from unibus.model.blobs import windows_file_name
 lazy from unibus import Room
-lazy from unibus._facade import report_progress
+lazy from unibus.client._queues.job import report_progress
 lazy from unibus.queues import JobMessage
 
 MAX_OUTPUT_BYTES = 1_000_000

@@ -8,7 +8,6 @@ from functools import partial
 import click
 
 import unibus
-from unibus import _facade
 from unibus._util.durations import parse_time
 from unibus._util.files import shell_quote
 from unibus._util.tasks import for_each
@@ -22,6 +21,10 @@ lazy from unibus.apps._sources.checks import OWN_ROOM_SUFFIX
 lazy from unibus.apps.pager.phones.pairing import Pairings
 lazy from unibus.apps.pager.system.problems import fetch_problems
 lazy from unibus.cli.rooms.pending_state import PendingState
+lazy from unibus.client._attention.loading import look_back
+lazy from unibus.client._attention.questions import is_late
+lazy from unibus.client.room import is_deleted
+lazy from unibus.model.questions import normalize_reply
 
 _CONCURRENCY = 8
 _RECENT_MESSAGES = 50
@@ -139,11 +142,11 @@ async def check_reply(room: unibus.Room, receipt: unibus.Receipt, user_ids: Iter
         target = messages.get(reply.reply_to or "")
         if target is not None and not (target.question or target.alert):
             return  # most replies are to a recent, ordinary message, and need no search
-        if reply.reply_to and any(_facade.is_deleted(room, user, reply.reply_to) for user in user_ids):
+        if reply.reply_to and any(is_deleted(room, user, reply.reply_to) for user in user_ids):
             print_note("this reply was sent, but to a deleted message")
             return
         may_be_check = target is None or unibus.OpenItems.is_ping(target)
-        items = await _facade.look_back(room, find_old_checks=may_be_check)
+        items = await look_back(room, find_old_checks=may_be_check)
         if reason := _explain_ignored(items, reply, datetime.now(UTC)):
             print_note(with_global_options(f"this reply was sent, but has no effect: {sanitize(reason)}"))
     except unibus.UnibusError as error:
@@ -154,7 +157,7 @@ def _explain_ignored(items: unibus.OpenItems, reply: unibus.Message, now: dateti
     state = items.questions.get(reply.reply_to or "")
     if state is not None:
         return _explain_ignored_answer(state, reply, now)
-    if _facade.normalize_reply(reply.text) in {"approve", "deny"}:
+    if normalize_reply(reply.text) in {"approve", "deny"}:
         return "it matches no question of the last week (see `unibus pending`)"
     counts = any(reply in (alert.acknowledgement, alert.resolution) for alert in items.alerts.values())
     retires = any(check.message.id == reply.reply_to and not check.is_active for check in items.checks.values())
@@ -171,7 +174,7 @@ def _explain_ignored_answer(state: unibus.QuestionState, reply: unibus.Message, 
         return "you are not among those who may answer the question"
     if status in {"expired", "withdrawn"}:
         return f"the question is {status}"
-    if answer != reply and _facade.is_late(question, reply):
+    if answer != reply and is_late(question, reply):
         return "it came after the question's deadline"
     if answer is None:
         return f"the question needs one of these answers: {_list_choices(question) or 'any text'}"

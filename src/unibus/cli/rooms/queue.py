@@ -12,7 +12,6 @@ from pathlib import Path
 import click
 
 import unibus
-from unibus import _facade
 from unibus._util.durations import format_duration, parse_duration
 from unibus._util.text import shorten
 from unibus.cli.context import CliContext, pass_cli, run
@@ -30,10 +29,14 @@ from unibus.cli.output import (
 from unibus.cli.text_arguments import TextCommand, encode_arguments
 from unibus.errors import InvalidInputError, JobError, NotFoundError, ReplyTimeoutError, UnlistedWorkersError
 lazy from unibus import Client, Message, PublishFuture, Receipt, Room
-lazy from unibus._facade import QueueOverview, QueueSummary
 lazy from unibus.apps.queue_watch import QueueWatcher
 lazy from unibus.cli.rooms.send import diagnose_stall, report_unread_input, send_all, upload_file
 lazy from unibus.cli.standard_input import read_lines, read_whole
+lazy from unibus.client._attention.alerts import stored_at
+lazy from unibus.client._queues.job import delay_options, format_job_id, format_progress, label_state
+lazy from unibus.client._queues.overview import DEFAULT_LATE, QueueOverview, QueueSummary
+lazy from unibus.client._queues.rows import MAX_QUEUES
+lazy from unibus.client.room import address_to_queue, open_queue_overview
 lazy from unibus.queues import Job, Queue
 
 STATES = ("waiting", "running", "failed")
@@ -146,15 +149,15 @@ def _submit_lines(
     cli: CliContext, room: str, queue: str, workers: tuple[str, ...], delay: int | None, due_at: datetime | None
 ) -> None:
     def print_ids(receipts: list[Receipt]) -> None:
-        ids = (_facade.format_job_id(receipt.sequence, receipt.id) for receipt in receipts)
+        ids = (format_job_id(receipt.sequence, receipt.id) for receipt in receipts)
         print_line("\n".join(_format_submitted(cli, job_id) for job_id in ids))
 
     async def submit_lines(client: Client) -> None:
         target = await client.room(room)
-        sender = _facade.address_to_queue(target, target.queue(queue, workers=workers).name)
+        sender = address_to_queue(target, target.queue(queue, workers=workers).name)
 
         def publish(line: bytes) -> PublishFuture:
-            options = _facade.delay_options(delay, due_at, time.time(), target.retention.max_age)
+            options = delay_options(delay, due_at, time.time(), target.retention.max_age)
             return sender.send_nowait(line, **options)
 
         await send_all(sender, read_lines(), publish, partial(diagnose_stall, cli, client), print_ids)
@@ -199,7 +202,7 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     """
 
     async def read_queues(client: Client) -> QueueOverview:
-        overview = _facade.open_queue_overview(await client.room(room), trusted=workers or [client.user.handle])
+        overview = open_queue_overview(await client.room(room), trusted=workers or [client.user.handle])
         await overview.refresh()
         return overview
 
@@ -221,7 +224,7 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     if not by_name:
         print_note(f"no worker has started in {room}: each message there waits as a job for the first worker")
     for handle in sorted(omitted):
-        print_note(f"{handle} has more than {_facade.MAX_QUEUES} queues, and the others have no row")
+        print_note(f"{handle} has more than {MAX_QUEUES} queues, and the others have no row")
 
 
 def _count_by_state(summary: QueueSummary) -> dict[str, int]:
@@ -261,7 +264,7 @@ def watch(
     The command runs until it is stopped, and waits while the bus is unreachable. It pings a check in the alerts' room,
     so its own death pages too.
     """
-    seconds = _facade.DEFAULT_LATE if late is None else parse_duration(late)
+    seconds = DEFAULT_LATE if late is None else parse_duration(late)
 
     async def watch_queues() -> None:
         async with cli.connect(bot=True) as client, AsyncExitStack() as stack:
@@ -316,7 +319,7 @@ def show(cli: CliContext, room: str, job_id: str | None, queue: str, workers: tu
 
 async def _print_rows(cli: CliContext, room: Room, queue: str) -> bool:
     """Print a queue's jobs as each list of workers sees them, and return whether there is any such list."""
-    overview = _facade.open_queue_overview(room, queues=[queue])
+    overview = open_queue_overview(room, queues=[queue])
     await overview.refresh()
     summaries, _ = overview.summarize()
 
@@ -336,7 +339,7 @@ async def _print_jobs(cli: CliContext, jobs: AsyncIterator[Job], label: dict[str
     counts = Counter[str]()
     rows = []
     async for job in jobs:
-        state = _facade.label_state(job)
+        state = label_state(job)
         counts[state] += 1
         if cli.json:
             print_json(_describe(job) | label)
@@ -438,7 +441,7 @@ async def _list_jobs(room: Room, queue: Queue) -> AsyncIterator[Job]:
     except UnlistedWorkersError:
         raise
     except NotFoundError:
-        overview = _facade.open_queue_overview(room, queues=[queue.name])
+        overview = open_queue_overview(room, queues=[queue.name])
         await overview.refresh()
         summaries, _ = overview.summarize()
         if not summaries or summaries[0].workers:
@@ -477,8 +480,8 @@ def _count_jobs(count: int) -> str:
 
 
 def _age_of(job: Job) -> float:
-    stored_at = _facade.stored_at(job.message)
-    return max(0.0, (datetime.now(UTC) - max(stored_at, job.due_at or stored_at)).total_seconds())
+    stored = stored_at(job.message)
+    return max(0.0, (datetime.now(UTC) - max(stored, job.due_at or stored)).total_seconds())
 
 
 def _describe(job: Job) -> dict[str, object]:
@@ -509,9 +512,9 @@ def _format_row(job: Job) -> tuple[str, ...]:
     text = text if len(text) <= _TEXT_WIDTH else f"{text[: _TEXT_WIDTH - 3]}..."
     attempts = "-" if job.state == "done" else str(job.attempts)
     detail = f"on {job.worker}" if job.worker else job.error or ""
-    if progress := _facade.format_progress(job):
+    if progress := format_progress(job):
         detail += f", progress: {progress}"
-    state = _facade.label_state(job)
+    state = label_state(job)
     age = format_duration(_age_of(job))
     if job.due_at and state == "delayed":
         age = "-"

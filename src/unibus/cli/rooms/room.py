@@ -8,8 +8,6 @@ from typing import Any
 
 import click
 
-from unibus import _facade
-from unibus._facade import check_room_id, format_size, parse_size
 from unibus._util.durations import parse_duration, spell_period
 from unibus._util.files import shell_quote
 from unibus._util.usage import NameList, require_known, resembles_secret
@@ -28,8 +26,11 @@ from unibus.cli.rooms.cursors import cursors
 from unibus.cli.text_arguments import TextCommand
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError, VerificationError
+from unibus.model.names import check_room_id
+from unibus.model.sizes import format_size, parse_size
 lazy from unibus import Client, History, Room, RoomInvitation, RoomRole, User
 lazy from unibus.apps._invite_links import describe_history
+lazy from unibus.client.setup.provisioning import ensure_member, ensure_retention, ensure_room
 
 _PURGE_TIMEOUT = 600.0  # seconds; the node responds once it has deleted everything
 
@@ -90,7 +91,7 @@ def create(cli: CliContext, name: str, history: History, *, exist_ok: bool) -> N
     Names are not unique across the bus: a room that you are not in may have the same name.
     """
     if exist_ok:
-        room, changed = cli.run_with_client(lambda client: _facade.ensure_room(client, name, history))
+        room, changed = cli.run_with_client(lambda client: ensure_room(client, name, history))
     else:
         room = cli.run_with_client(lambda client: client.create_room(name, history))
         changed = True
@@ -228,7 +229,7 @@ def add(cli: CliContext, room: str, handle: tuple[str, ...], role: RoomRole, *, 
             changed = True
             try:
                 if exist_ok:
-                    changed = await _facade.ensure_member(client, target, user, role)
+                    changed = await ensure_member(client, target, user, role)
                 else:
                     await target.add(user, role)
             except UnibusError as error:
@@ -442,7 +443,7 @@ def retain(cli: CliContext, room: str, age: str | None, size: str | None, *, yes
     max_bytes = None if size is None else parse_size(size)
     if not yes and sys.stdin.isatty() and sys.stderr.isatty():
         _confirm_retention(cli, room, seconds, max_bytes)
-    changed = cli.run_in_room(room, lambda target: _facade.ensure_retention(target, seconds, max_bytes))
+    changed = cli.run_in_room(room, lambda target: ensure_retention(target, seconds, max_bytes))
     value = {"room": room, "retention": {"seconds": seconds, "bytes": max_bytes}, "changed": changed}
     cli.print_result(value, f"{room} retains {describe_retention(seconds, max_bytes)}")
 

@@ -18,7 +18,7 @@ lazy import mimetypes
 
 import click
 
-from unibus import Alert, _facade
+from unibus import Alert
 from unibus._util.decoding import decode_escaped
 from unibus._util.files import shell_quote
 from unibus._util.platforms import LINUX, WINDOWS
@@ -45,6 +45,10 @@ lazy from unibus.cli.progress import progress_bar
 lazy from unibus.cli.rooms.job_process import is_inside_job
 lazy from unibus.cli.rooms.pending import check_reply
 lazy from unibus.cli.rooms.send_spooled import SpooledSend
+lazy from unibus.client._http.health import fetch_health
+lazy from unibus.client._sending.batching import is_acknowledged
+lazy from unibus.client.client import connect_early, is_link_slow
+lazy from unibus.model.headers import MESSAGE_ID
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is reported as stalled
@@ -188,7 +192,7 @@ def command(
 
 
 def _check_reply_id(room: str, reply_to: str | None) -> None:
-    if reply_to is not None and not re.fullmatch(_facade.MESSAGE_ID, reply_to):
+    if reply_to is not None and not re.fullmatch(MESSAGE_ID, reply_to):
         tail = with_global_options(f"unibus tail {shell_quote(room)} --no-follow --json")
         raise click.UsageError(f"--reply-to needs a message id, not {reply_to!r}; `{tail}` shows ids")
 
@@ -217,7 +221,7 @@ def _send_directly(
 
     async def send(client: Client) -> tuple[int, Receipt | None]:
         if text and file is None:
-            _facade.connect_early(client, room)
+            connect_early(client, room)
         target = await open_room(client, room)
         if whole:
             is_text = bool(options["headers"] or options["content_type"])
@@ -488,7 +492,7 @@ async def _await_outcomes(
             tally.add_stored(receipt)
             if on_stored:
                 unconfirmed.append(receipt)
-                if not (pending and _facade.is_acknowledged(pending[0])):  # a write for each line would be slow
+                if not (pending and is_acknowledged(pending[0])):  # a write for each line would be slow
                     on_stored(unconfirmed)
                     unconfirmed = []
         changed.set()
@@ -512,10 +516,10 @@ async def _report_stalls(pending: deque[PublishFuture], diagnose: Callable[[], A
 
 async def diagnose_stall(cli: CliContext, client: Client) -> str:
     """Return the problems that the node's health endpoint reports, or else why NATS is unreachable."""
-    if _facade.is_link_slow(client):
+    if is_link_slow(client):
         return "the network connection seems slow"
     try:
-        health = await _facade.fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
+        health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls, load_identity=cli.load_identity)
     except UnibusError as error:
         return sanitize(error.message)
     if client.connection_error and health.broker.ready:

@@ -6,11 +6,12 @@ from itertools import groupby
 from pathlib import Path
 
 import unibus
-from unibus import _facade
 from unibus.cli.context import CliContext, import_client, report_first_contact
 from unibus.cli.log_handler import enable_wait_notice
 from unibus.cli.output import print_note
 from unibus.errors import TooLargeError
+lazy from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+lazy from unibus.client.spool.spool import SpoolTotals, observe_spool_room, pipe_to_spool, spool_totals
 
 
 class SpooledSend:
@@ -22,7 +23,7 @@ class SpooledSend:
     """
 
     def __init__(self, cli: CliContext, on_open: Callable[[unibus.Room], None]) -> None:
-        self.totals: _facade.SpoolTotals | None = None
+        self.totals: SpoolTotals | None = None
         self.is_input_saved = False
         self._cli = cli
         self._on_open = on_open
@@ -39,22 +40,22 @@ class SpooledSend:
             async with unibus.spool(
                 room, path, patience=patience, profile=self._cli.profile, on_first_contact=report_first_contact
             ) as spool:
-                _facade.observe_spool_room(spool, self._on_open)
+                observe_spool_room(spool, self._on_open)
                 if is_stream:
-                    await _facade.pipe_to_spool(spool, self._skip_oversized(batches))
+                    await pipe_to_spool(spool, self._skip_oversized(batches))
                 else:
                     await _send_single(spool, batches)
                 self.is_input_saved = True
         finally:
             if spool is not None:
-                self.totals = _facade.spool_totals(spool)
+                self.totals = spool_totals(spool)
                 self._report_unsaved(self.totals.saved, is_stream=is_stream)
         if self._skipped_count:
             raise TooLargeError(f"lines that were skipped because they are too long: {self._skipped_count}")
 
     async def _skip_oversized(self, batches: AsyncIterator[list[bytes]]) -> AsyncIterator[list[bytes]]:
         """Leave out oversized lines, and report each once the lines before it are saved."""
-        limit = _facade.MAX_MESSAGE_BYTES
+        limit = MAX_MESSAGE_BYTES
         line_count = 0
         async for batch in batches:
             await asyncio.sleep(0)  # discarding a long line of a regular file would never yield to the sender
@@ -77,6 +78,6 @@ class SpooledSend:
 
 async def _send_single(spool: unibus.Spool, batches: AsyncIterator[list[bytes]]) -> None:
     [message] = await anext(batches)
-    if len(message) > _facade.MAX_MESSAGE_BYTES:
-        raise TooLargeError(f"a message is at most {_facade.MAX_MESSAGE_BYTES} bytes: split it, or send it with --file")
+    if len(message) > MAX_MESSAGE_BYTES:
+        raise TooLargeError(f"a message is at most {MAX_MESSAGE_BYTES} bytes: split it, or send it with --file")
     await spool.send(message)

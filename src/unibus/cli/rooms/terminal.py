@@ -14,9 +14,9 @@ import click
 lazy from rich.console import Console  # slow to import, and only a terminal needs it
 
 import unibus
-from unibus import _facade
 from unibus.cli.output import print_note, sanitize
 from unibus.model.characters import describe_non_ascii
+lazy from unibus.model.questions import reveal_parts
 
 _SENDER_WIDTH = 12
 _MIN_TEXT_WIDTH = 2  # one wide character
@@ -48,7 +48,7 @@ def print_columns(time: str, priority: int, sender: str, title: str, text: str) 
 
 def warn_of_non_ascii(question: unibus.Question) -> None:
     """Warn about lines in a question's block that contain non-ASCII characters, which can imitate other characters."""
-    _, lines = _facade.reveal_parts(question)
+    _, lines = reveal_parts(question)
     if warning := describe_non_ascii(lines):
         print_note(f"warning: {warning}")
 

@@ -7,7 +7,6 @@ from functools import partial
 
 import click
 
-from unibus import _facade
 from unibus._util.durations import parse_duration
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note
@@ -16,6 +15,7 @@ from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail.command import parse_since
 from unibus.cli.text_arguments import TextCommand
 from unibus.errors import InvalidInputError
+lazy from unibus.client.worker_process import work_until_signal
 
 
 @click.command(
@@ -107,7 +107,7 @@ def command(
     if shutil.which(arguments[0]) is None:
         raise InvalidInputError(f"cannot run {arguments[0]!r}: there is no such executable")
     watchdogs = Watchdogs()
-    work = _facade.work_until_signal(
+    work = work_until_signal(
         partial(cli.connect, bot=True),
         room,
         queue,

@@ -7,7 +7,8 @@ import click
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import KeyStoreError
-lazy from unibus._facade import inbox_prefix, new_identity
+lazy from unibus.client._config.identity_file import new_identity
+lazy from unibus.model.subjects import inbox_prefix
 
 
 @click.group("identity")

@@ -6,13 +6,17 @@ from pathlib import Path
 import click
 
 import unibus
-from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples
 from unibus.cli.standard_input import read_short_text
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import ConstraintError, ForbiddenError, KeyStoreError, UnavailableError
+lazy from unibus._util.addresses import is_local
+lazy from unibus.client._config.profiles import draft_profile, tls_context_for
+lazy from unibus.client._http.health import fetch_health
+lazy from unibus.client._http.nodes import parse_urls
+lazy from unibus.model.names import check_handle
 
 
 def read_bootstrap_token(path: Path) -> str:
@@ -41,9 +45,9 @@ def _diagnose_missing_token(cli: CliContext) -> None:
 
     The node is not running or has not loaded the bus, or the bus has an admin and the node has deleted the used token.
     """
-    profile = _facade.draft_profile(cli.profile_name, **cli.overrides)
+    profile = draft_profile(cli.profile_name, **cli.overrides)
     with suppress(ForbiddenError):  # a proxy hides the health report
-        health = run(_facade.fetch_health(profile.url, REQUEST_TIMEOUT, _facade.tls_context_for(profile)))
+        health = run(fetch_health(profile.url, REQUEST_TIMEOUT, tls_context_for(profile)))
         if not health.is_loaded:
             raise UnavailableError(f"the node at {profile.url} cannot tell yet whether it has a bus: see unibus health")
         if health.initialized:
@@ -71,7 +75,7 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
 
     Creates an identity if you have none, and saves a profile. Add --profile NAME for a second bus.
     """
-    _facade.check_handle(handle)
+    check_handle(handle)
     try:
         token = read_bootstrap_token(token_file)
     except KeyStoreError:
@@ -82,6 +86,6 @@ def command(cli: CliContext, handle: str, token_file: Path) -> None:
     headline = f"you are {handle}, the first admin of bus {result.profile.bus}"
     recovery = "recovery new  # without a code, losing this machine loses the only admin"
     invite = "user invite"
-    if all(map(_facade.is_local, _facade.parse_urls(result.profile.url))):
+    if all(map(is_local, parse_urls(result.profile.url))):
         invite += "  # for another machine, add --public-url URL unless the node has one"
     print_enrollment(cli, result, headline, recovery, invite, "room create NAME")

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from unibus._facade import read_token
 from unibus._util.durations import parse_duration
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import (
@@ -22,12 +21,14 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
+from unibus.crypto.invites import read_token
 from unibus.errors import ConstraintError, InvalidInputError, UnibusError
 lazy from unibus import Client, Role, Room
-lazy from unibus._facade import is_local, parse_urls
+lazy from unibus._util.addresses import is_local
 lazy from unibus.admin import InviteToken
 lazy from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
 lazy from unibus.apps.pager.phones.pairing import cancel_open_link, find_invite_state
+lazy from unibus.client._http.nodes import parse_urls
 
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
 

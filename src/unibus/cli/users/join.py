@@ -9,19 +9,21 @@ import click
 from click.core import ParameterSource
 
 import unibus
-from unibus import _facade
 from unibus._util.text import unwrap
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.standard_input import answers
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import InvalidInputError, UnavailableError
+lazy from unibus._util.addresses import is_local
+lazy from unibus.client._http.nodes import parse_urls
+lazy from unibus.crypto.invites import DecodedToken, read_token
 
 _CONTINUATION = re.compile(r"[> ]*[\w.-]+[`'\" ]*", re.ASCII)  # a line without a second word
 
 
-def _read_token(text: str) -> _facade.DecodedToken:
-    return _facade.read_token(_read_pasted_token() if text == "-" else text)
+def _read_token(text: str) -> DecodedToken:
+    return read_token(_read_pasted_token() if text == "-" else text)
 
 
 def _read_pasted_token() -> str:
@@ -36,7 +38,7 @@ def _read_pasted_token() -> str:
     return "".join((line or "", *continuation))
 
 
-def _build_options(cli: CliContext, token: _facade.DecodedToken) -> dict[str, Any]:
+def _build_options(cli: CliContext, token: DecodedToken) -> dict[str, Any]:
     # UNIBUS_URL may belong to another bus, so only the option overrides the token.
     source = click.get_current_context().find_root().get_parameter_source("url")
     url = cli.overrides["url"] if source is ParameterSource.COMMANDLINE else None
@@ -60,7 +62,7 @@ def command(cli: CliContext, token: str, handle: str | None) -> None:
     try:
         result = run(unibus.profiles.join_profile(invite, handle, **options))
     except UnavailableError:
-        if not options["url"] and all(map(_facade.is_local, _facade.parse_urls(invite.url))):
+        if not options["url"] and all(map(is_local, parse_urls(invite.url))):
             print_note("this invite works only on the bus's machine: elsewhere, ask for one with --public-url")
         raise
     print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")

@@ -6,11 +6,12 @@ from dataclasses import replace
 import click
 
 import unibus
-from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples, print_note
 from unibus.cli.users.other_profiles import find_other_profiles, skip_on_error
+lazy from unibus.client._config.identity_file import load_identity
+lazy from unibus.client._config.profiles import profile_to_json
 
 
 @click.group("profile")
@@ -28,7 +29,7 @@ def list_profiles(cli: CliContext) -> None:
     profiles = unibus.profiles.list_profiles()
     current = unibus.profiles.current_profile_name()
     cli.print_table(
-        ({**_facade.profile_to_json(profile), "current": profile.name == current} for profile in profiles),
+        ({**profile_to_json(profile), "current": profile.name == current} for profile in profiles),
         ["", "name", "url", "identity"],
         (["*" if entry.name == current else "", entry.name, entry.url, str(entry.identity)] for entry in profiles),
     )
@@ -78,7 +79,7 @@ def save(cli: CliContext, name: str | None, *, no_ca: bool) -> None:
     saved = next((profile for profile in unibus.profiles.list_profiles() if profile.name == name), None)
     previous_url = saved.url if saved else None
     if saved and saved.identity.resolve() != cli.identity_path.resolve():
-        if os.access(saved.identity, os.R_OK) and _facade.load_identity(saved.identity).device != device:
+        if os.access(saved.identity, os.R_OK) and load_identity(saved.identity).device != device:
             raise unibus.errors.InvalidInputError(
                 f"profile {name} uses another identity: choose another name, "
                 f"or to update it, pass --profile {name} without --identity"
@@ -94,7 +95,7 @@ def save(cli: CliContext, name: str | None, *, no_ca: bool) -> None:
     if name == cli.profile.name and (cli.overrides["url"] or cli.overrides["ca"] or no_ca):
         others = _update_other_profiles(cli, previous_url, failures, no_ca=no_ca)
     lines = [f"saved profile {saved_name}" for saved_name in (name, *others)]
-    cli.print_result({**_facade.profile_to_json(profile), "also_saved": others}, *lines)
+    cli.print_result({**profile_to_json(profile), "also_saved": others}, *lines)
     if others:
         print_note("restart the servers and programs that use these profiles")
     if failures:
@@ -152,8 +153,8 @@ def print_enrollment(
     """
     profile = enrollment.profile
     name = profile.name if enrollment.saved else None
-    fields = _facade.profile_to_json(profile)
-    implied = _facade.profile_to_json(unibus.profiles.resolve_profile(name)) if name else {}
+    fields = profile_to_json(profile)
+    implied = profile_to_json(unibus.profiles.resolve_profile(name)) if name else {}
     options = {key: value for key, value in fields.items() if key not in {"name", "bus"} and value != implied.get(key)}
     if name != unibus.profiles.current_profile_name():
         options["profile"] = name

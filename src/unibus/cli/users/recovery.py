@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 
 import unibus
-from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus._util.files import write_new
 from unibus.cli.context import CliContext, OutputPath, pass_cli, run, timeout_for
@@ -17,6 +16,10 @@ from unibus.cli.users.profile import print_enrollment
 from unibus.cli.users.recovery_code import STDIN, read_code, recovery_file_option, require_code
 from unibus.cli.users.revocation import finish_review, format_rooms, review_fields, review_options, run_review
 from unibus.errors import ForbiddenError, InvalidInputError, KeyStoreError, UnibusError
+lazy from unibus._util.addresses import is_local
+lazy from unibus.client._http.nodes import parse_urls
+lazy from unibus.client.client import shareable_url
+lazy from unibus.crypto.recovery import read_recovery_code
 
 _PURPOSE = (
     "With this code, `unibus recovery use` restores your user if your devices are lost or stolen.",
@@ -64,7 +67,7 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
         _refuse_backup_user(client)  # refuse before showing or saving a code that would not work
         has_code = client.devices.recovery_key is not None
         _advise_only_admin(client)
-        return has_code, saved is not None and client.devices.is_recovery_code(saved), _facade.shareable_url(client)
+        return has_code, saved is not None and client.devices.is_recovery_code(saved), shareable_url(client)
 
     async def check_current(client: unibus.Client) -> None:
         if not client.devices.is_recovery_code(str(current)):
@@ -80,8 +83,8 @@ def new(cli: CliContext, path: Path | None, recovery_file: Path | None) -> None:
     current = require_code(recovery_file, "replacing your recovery code needs the current one") if has_code else None
     if current is not None:  # check the current code before the user writes down a new code that would not work
         cli.run_with_client(check_current)
-    is_local = all(map(_facade.is_local, _facade.parse_urls(url)))
-    lines = (*_PURPOSE, _LOCAL_ADDRESS) if is_local else _PURPOSE
+    has_local_address = all(map(is_local, parse_urls(url)))
+    lines = (*_PURPOSE, _LOCAL_ADDRESS) if has_local_address else _PURPOSE
     for line in lines:
         print_note(line)
     code = saved or unibus.admin.new_recovery_code()
@@ -183,7 +186,7 @@ def _refuse_backup_user(client: unibus.Client) -> None:
 
 def _show_and_confirm(cli: CliContext, code: str, url: str) -> None:
     def compare(answer: str) -> None:
-        if _facade.read_recovery_code(answer) != _facade.read_recovery_code(code):
+        if read_recovery_code(answer) != read_recovery_code(code):
             raise InvalidInputError("this is not the new code: type the one shown above")
 
     cli.print_result({"code": code, "url": url}, "", f"  code     {code}", f"  address  {url}", "")

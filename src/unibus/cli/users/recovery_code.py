@@ -14,8 +14,8 @@ from unibus.cli.output import print_note
 from unibus.cli.prompts import ask
 from unibus.errors import InvalidInputError, KeyStoreError
 lazy from unibus import Client
-lazy from unibus._facade import read_recovery_code
 lazy from unibus._util.permissions import read_secret
+lazy from unibus.crypto.recovery import read_recovery_code
 
 STDIN = Path("-")
 

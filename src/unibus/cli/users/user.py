@@ -4,7 +4,6 @@ from pathlib import Path
 
 import click
 
-from unibus import _facade
 from unibus._errors import describe_os_error
 from unibus._util.text import unwrap
 from unibus.cli.context import CliContext, pass_cli
@@ -15,6 +14,7 @@ from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.cli.users.revocation import exit_if_incomplete, format_changes, format_rooms, review_fields
 from unibus.errors import InvalidInputError, UnavailableError
 lazy from unibus import Client, Role, User
+lazy from unibus.client.setup.provisioning import ensure_user
 
 
 @click.group("user")
@@ -56,7 +56,7 @@ def add(cli: CliContext, handle: str, card: str, role: Role, recovery_file: Path
     async def add_user(client: Client, code: str | None) -> dict[str, object]:
         outcome = {}
         if exist_ok:
-            outcome["changed"] = await _facade.ensure_user(client, handle, text, role, code)
+            outcome["changed"] = await ensure_user(client, handle, text, role, code)
         else:
             await client.admin.add_user(handle, text, role, recovery_code=code)
         return {"handle": handle, "user": client.find_user(handle).id, "role": role, "bus": client.id, **outcome}

@@ -144,7 +144,7 @@ class RetryTimes:
         self._times = {(queue, job_id): times for (queue, job_id), times in self._times.items() if job_id in job_ids}
 
 
-class Change(NamedTuple):
+class JobChange(NamedTuple):
     """Where and when a job got its revision. For a job that was loaded from a checkpoint, both are upper bounds."""
 
     revision: int
@@ -163,7 +163,7 @@ class Row:
     def __init__(self, log: QueueLog) -> None:
         self.log = log
         self.state = QueueState(Snapshot(), 0)
-        self.changes: dict[str, Change] = {}
+        self.changes: dict[str, JobChange] = {}
         self.postponed_until: dict[str, float] = {}
         self._loaded: Checkpoint | None = None
 
@@ -205,7 +205,7 @@ class Row:
             job = state.active.get(job_id) or state.failed.get(job_id) or state.evicted.get(job_id)
             known = self.changes.get(job_id)
             if job is not None and (known is None or known.revision != job.revision):
-                self.changes[job_id] = Change(job.revision, state.through, stored_at)
+                self.changes[job_id] = JobChange(job.revision, state.through, stored_at)
                 if not job.worker and job.wait > MAX_RETRY_DELAY:  # no backoff is that long
                     self.postponed_until[job_id] = stored_at + job.wait
 

@@ -29,7 +29,7 @@ _SCRATCH_PREFIX = "unibus-nightly-"
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class BackupJob:
     """The settings of the nightly backup.
 
     Attributes:
@@ -55,13 +55,13 @@ async def back_up(
     `profile` must be the profile that `connect` uses. Raises `ConstraintError` if there is not enough disk space.
     """
     service = installation.services["backup"]
-    job = Job(Path(service.directory), service.recipients, service.keep, installation.root)
+    job = BackupJob(Path(service.directory), service.recipients, service.keep, installation.root)
     pack_state = partial(state.pack, installation, profile, state.ServerContents())
     await write_backup(job, installation.data_dir, pack_state, connect, report)
 
 
 async def write_backup(
-    job: Job, data_dir: Path, pack_state: Callable[[str], bytes], connect: Connect, report: Callable[[str], None]
+    job: BackupJob, data_dir: Path, pack_state: Callable[[str], bytes], connect: Connect, report: Callable[[str], None]
 ) -> int:
     """Write a backup of the bus and a state archive. Delete older backups that exceed `keep` or the disk's space.
 
@@ -108,7 +108,7 @@ async def write_backup(
     return saved.size + len(encrypted)
 
 
-def _delete_leftovers(job: Job) -> None:
+def _delete_leftovers(job: BackupJob) -> None:
     """Delete the partial files and the plaintext that an interrupted backup has left, such as after a power failure."""
     for unfinished in job.directory.glob(f".{BUS.format('*')}.part"):
         unfinished.unlink()
@@ -119,7 +119,7 @@ def _delete_leftovers(job: Job) -> None:
 
 
 async def _make_room(
-    job: Job, data_dir: Path, connect: Connect, previous: Collection[str], report: Callable[[str], None]
+    job: BackupJob, data_dir: Path, connect: Connect, previous: Collection[str], report: Callable[[str], None]
 ) -> Sequence[str]:
     """Delete older backups until a new backup fits, and return the ids of the rooms that it must leave out.
 
@@ -158,7 +158,7 @@ async def _measure_rooms(connect: Connect) -> RoomSizes:
         return await measure_backup_rooms(client.admin)
 
 
-def _free_space(job: Job, size: int, report: Callable[[str], None]) -> None:
+def _free_space(job: BackupJob, size: int, report: Callable[[str], None]) -> None:
     """Delete older backups until their disk has `size` free bytes, or no backup is expendable."""
     free = shutil.disk_usage(job.directory).free  # only once, because some file systems are slow to report freed space
     for file in nights.list_expendable(job.directory, job.keep):

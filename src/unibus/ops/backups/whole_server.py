@@ -11,10 +11,10 @@ from filelock import FileLock
 import unibus
 from unibus import Profile
 from unibus._errors import StartupError, describe_os_error
-from unibus._facade import recovery_sealing_key
 from unibus._machine.backup_status import BackupStatus
 from unibus._machine.server_layout import GATEWAY_NAME, ServerLayout
 from unibus._util.files import read_text
+from unibus.client.client import recovery_sealing_key
 from unibus.crypto.age_keys import to_age_recipient
 from unibus.errors import ConstraintError, ForbiddenError
 from unibus.ops.backups import nightly, state
@@ -48,7 +48,7 @@ async def back_up_server(layout: ServerLayout, status: BackupStatus, report: Cal
 
         # A server that replaced separate services also encrypts to the recipients of their backup service.
         installed = installation.services.get("server") or Service("server", "server")
-        job = nightly.Job(
+        job = nightly.BackupJob(
             directory=_create_directory(Path(status.directory), status.bus),
             recipients=(to_age_recipient(sealing_key), *installed.recipients),
             keep=installed.keep or DEFAULT_KEEP,

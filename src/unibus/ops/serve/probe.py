@@ -11,7 +11,7 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from urllib.parse import urlsplit
 
 from unibus._machine.server_layout import ServerLayout
-lazy from unibus import _facade
+lazy from unibus.client._config.profiles import resolve_profile, tls_context_for
 lazy from unibus.errors import UnibusError
 
 _TIMEOUT = 10  # seconds
@@ -38,11 +38,11 @@ def main() -> None:
 def _is_node_ready() -> bool:
     """Return whether `/readyz` succeeds on the profile's first node, which `unibus health` would also ask first."""
     try:
-        profile = _facade.resolve_profile()
+        profile = resolve_profile()
         node = urlsplit(profile.url.partition(",")[0])
         connection: HTTPConnection
         if node.scheme == "https":
-            connection = HTTPSConnection(node.netloc, timeout=_TIMEOUT, context=_facade.tls_context_for(profile))
+            connection = HTTPSConnection(node.netloc, timeout=_TIMEOUT, context=tls_context_for(profile))
         else:
             connection = HTTPConnection(node.netloc, timeout=_TIMEOUT)
         with closing(connection):

@@ -76,7 +76,7 @@ class Listener(http_listener.Listener):
             self._log.info(event, **fields, suppressed=suppressed)
 
 
-class HttpConnection(http_listener.Connection):
+class HttpConnection(http_listener.ListenerConnection):
     """One client connection to the daemon.
 
     Attributes:

@@ -23,7 +23,6 @@ from tests.support.phones import ORIGIN, PAGE, Interface, serve_phones
 from tests.support.polling import eventually
 from tests.support.ui import account_of, call, wait_phase, wait_state
 from unibus import Alert, Client, Profile, Room, connect
-from unibus._facade import new_identity, read_token, redeem_token
 from unibus._machine import disk_reserve
 from unibus.admin import new_recovery_code
 from unibus.apps.pager.phones.pairing import MAX_HOSTED_BROWSERS, HostedPairings, hosted_profile, hosted_profiles
@@ -34,6 +33,9 @@ from unibus.apps.ui.routes import routes, spool
 from unibus.apps.ui.routes.table import Audience, audience_of
 from unibus.apps.ui.session.account import Account
 from unibus.apps.ui.views import render_worker
+from unibus.client._config.identity_file import new_identity
+from unibus.client.setup.join import redeem_token
+from unibus.crypto.invites import read_token
 from unibus.errors import ForbiddenError
 from unibus.model.characters import MAX_QUESTION_CHARS
 from unibus.model.headers import TextWithMembers

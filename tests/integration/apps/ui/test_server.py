@@ -24,7 +24,6 @@ from tests.support.push_service import PushService, run_push_service
 from tests.support.ui import call, wait_phase
 from unibus import Alert, Profile, connect
 from unibus._errors import UnreachableError
-from unibus._facade import create_bus, new_identity, read_token, redeem_token
 from unibus._machine.profile_files import list_for_backup
 from unibus._machine.server_layout import PORTS_VARIABLE, ServerLayout
 from unibus.admin import new_recovery_code
@@ -38,8 +37,12 @@ from unibus.apps.ui.routes import routes
 from unibus.apps.ui.routes.table import Audience, audience_of
 from unibus.apps.ui.session.account import Account
 from unibus.client._admin.admin import Admin
+from unibus.client._config.identity_file import new_identity
 from unibus.client._membership.devices import Devices
 from unibus.client._state.trust_store import TrustStore
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import redeem_token
+from unibus.crypto.invites import read_token
 from unibus.errors import AccessError, UnknownUserError
 from unibus.profiles import init_profile, load_identity, load_profile, resolve_profile
 

@@ -304,7 +304,7 @@ def test_nights_that_keep_failing_do_not_pile_up(admin: CliUser, tmp_path: Path)
     (directory / STATE.format(times[0])).touch()
     unfinished = directory / f".new-{STATE.format(times[1])}"
     unfinished.touch()
-    job = nightly.Job(directory, [str(admin.home / "age.pub")], keep=3, root=tmp_path, scratch=tmp_path)
+    job = nightly.BackupJob(directory, [str(admin.home / "age.pub")], keep=3, root=tmp_path, scratch=tmp_path)
     with mock.patch.dict(os.environ, admin.environment, clear=True), pytest.raises(UnibusError, match="is damaged"):
         asyncio.run(nightly.write_backup(job, tmp_path / "data", fail_to_pack, unibus.connect, print))
     kept = list_times(directory, BUS)

@@ -19,7 +19,7 @@ from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.preferences.settings import NotificationLevel, Snooze
 from unibus.apps.pager.rooms.state import RoomState
-from unibus.apps.pager.rules.decision import Decision, Destination, Inputs, decide
+from unibus.apps.pager.rules.decision import Destination, Inputs, PagingDecision, decide
 from unibus.apps.pager.rules.notification import record_delivery
 from unibus.client.messages import FrameInfo
 from unibus.model.headers import add_headers, split_headers
@@ -65,7 +65,7 @@ class Simulation:
             self._now = min([decision.wake_at, *remaining])
         return delivered
 
-    def _decide(self) -> Decision:
+    def _decide(self) -> PagingDecision:
         deliveries = self._preferences.deliveries
         record = deliveries.destinations[LOCAL_OUTLET]
         inputs = Inputs(

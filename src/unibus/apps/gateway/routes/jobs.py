@@ -9,7 +9,6 @@ from datetime import datetime
 from aiohttp import web
 
 from unibus import Message
-from unibus._facade import delay_options, format_job_id
 from unibus._util.decoding import is_utf8
 from unibus._util.durations import parse_duration
 from unibus.apps._sources.tokens import Token
@@ -20,6 +19,7 @@ from unibus.apps.gateway.drafts import Draft
 from unibus.apps.gateway.formats.payload import hash_values
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.routes.request import files_url, read_options
+from unibus.client._queues.job import delay_options, format_job_id
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, TooLargeError, UnlistedWorkersError
 
 MAX_JOB_BYTES = 512 * 1024

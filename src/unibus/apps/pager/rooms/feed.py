@@ -18,7 +18,6 @@ from typing import Protocol
 
 from unibus import Blob, Client, Message, Position, RejectedFrame, Room, UnibusError
 from unibus._errors import BrokerUnavailableError, SealedKeyInvalidError, UnreachableError
-from unibus._facade import fetch_messages, follow_messages, stored_at, verify_room_key
 from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_first
 from unibus.apps.pager.changes import Changes
 from unibus.apps.pager.preferences.file import Preferences
@@ -31,6 +30,9 @@ from unibus.apps.pager.rooms.loading import (
     wait_until_history_is_refused,
 )
 from unibus.apps.pager.rooms.state import RoomState, Summary
+from unibus.client._attention.alerts import stored_at
+from unibus.client._attention.loading import fetch_messages
+from unibus.client.room import follow_messages, verify_room_key
 from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
 
 PAGE_SIZE = 50

@@ -1,8 +1,8 @@
 """Recognizes submitted jobs and their results, which are meant for programs and so notify nobody."""
 
 from unibus import Message
-from unibus._facade import SUBMITTED_HEADER, submitted_to
 from unibus.apps.pager.rooms.kinds import mentions_user
+from unibus.client.messages import SUBMITTED_HEADER, submitted_to
 
 MAX_REMEMBERED = 1000
 JOB_SOURCE = "job"  # of a reply that a job's command sends by itself

@@ -9,10 +9,10 @@ from datetime import UTC, datetime, timedelta
 from pydantic import ValidationError
 
 from unibus import Message, OpenItems, Position, RejectedFrame, Room
-from unibus._facade import END_OF_FRAME
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.rooms.state import MAX_HISTORY_AGE, SavedUnread
+from unibus.client.messages import END_OF_FRAME
 from unibus.errors import InvalidInputError, UnavailableError
 
 CATCH_UP_TIMEOUT = 60.0  # seconds

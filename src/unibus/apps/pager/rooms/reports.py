@@ -3,9 +3,9 @@
 from datetime import datetime, timedelta
 
 from unibus import Message, Position
-from unibus._facade import stored_at
 from unibus._util.times import UNIX_EPOCH
 from unibus.apps.pager.preferences.read_marks import START
+from unibus.client._attention.alerts import stored_at
 
 MAX_REPORTS = 10  # in `PERIOD`, for each room
 PERIOD = timedelta(hours=1)

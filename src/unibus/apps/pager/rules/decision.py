@@ -62,7 +62,7 @@ class Inputs:
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class PagingDecision:
     """What to do for one room and one destination.
 
     Attributes:
@@ -80,7 +80,7 @@ class Decision:
     first_seen: dict[UrgentWait, float]
 
 
-def decide(inputs: Inputs) -> Decision:
+def decide(inputs: Inputs) -> PagingDecision:
     """Return the notifications that are due, and the next wake-up."""
     room = inputs.room
     settings = inputs.settings
@@ -118,7 +118,7 @@ def decide(inputs: Inputs) -> Decision:
     # 4. Note what snoozes hold back, and forget what has ended.
     record = _update_messages(inputs, inputs.record, messages)
     record = _update_triggers(room, record, triggers, snoozed)
-    return Decision(
+    return PagingDecision(
         due=due,
         wake_at=min((at for at in times if at > now), default=math.inf),
         skipped=[] if due else skipped,  # a skipped outcome must not cancel a resolution that is still to be sent

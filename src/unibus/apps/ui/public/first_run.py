@@ -14,7 +14,6 @@ from aiohttp.typedefs import Handler
 
 from unibus import Client, Profile, connect
 from unibus._errors import UnreachableError, describe_os_error
-from unibus._facade import check_handle, read_recovery_code
 from unibus._machine.server_layout import GATEWAY_NAME, ServerLayout
 from unibus._util.decoding import decode_text
 from unibus.admin import new_recovery_code
@@ -25,7 +24,9 @@ from unibus.apps.pager.phones.pairing import Pairings
 from unibus.apps.ui.public.access import with_session
 from unibus.apps.ui.routes.table import BROWSER, Audience, Params, allow
 from unibus.apps.ui.session.session import Session
+from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, UnibusError, VerificationError
+from unibus.model.names import check_handle
 from unibus.profiles import init_profile, resolve_profile, save_profile
 
 ROOM_NAME = "alerts"

@@ -16,7 +16,6 @@ from aiohttp.typedefs import Handler
 
 from unibus import Profile
 from unibus._errors import describe_os_error
-from unibus._facade import DecodedToken, load_identity, new_identity, read_token, redeem_token, tls_context_for
 from unibus._machine import profile_files
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import cancel_tasks
@@ -41,12 +40,16 @@ from unibus.apps.ui.public.access import (
     route_of,
     with_session,
 )
-from unibus.apps.ui.routes.spool import Spool
+from unibus.apps.ui.routes.spool import UploadSpool
 from unibus.apps.ui.routes.table import BROWSER, RENDER_QUOTA, SPOOL, Audience, allow, audience_of
 from unibus.apps.ui.session.account import Account
 from unibus.apps.ui.session.session import Session
 from unibus.apps.ui.views.render_worker import RenderQuota
 from unibus.apps.ui.wording import describe_error
+from unibus.client._config.identity_file import load_identity, new_identity
+from unibus.client._config.profiles import tls_context_for
+from unibus.client.setup.join import redeem_token
+from unibus.crypto.invites import DecodedToken, read_token
 from unibus.errors import InvalidInputError, KeyStoreError, TooLargeError, UnibusError
 
 # For each user.
@@ -95,7 +98,7 @@ class HostedAccess(PublicAccess):
 
     pairings: HostedPairings
 
-    def __init__(self, session: Session, pairings: HostedPairings, sender: PushSender, spool: Spool) -> None:
+    def __init__(self, session: Session, pairings: HostedPairings, sender: PushSender, spool: UploadSpool) -> None:
         super().__init__(session, pairings, sender)
         self._spool = spool
         self._requests = asyncio.Semaphore(MAX_RUNNING_REQUESTS)
@@ -181,7 +184,7 @@ class Host:
         self._owner = owner
         self._profile = profile
         self._options = options
-        self._spool = Spool(hosted_directory(profile))
+        self._spool = UploadSpool(hosted_directory(profile))
         self._user_ids: dict[str, str] = {}  # of every identity here, by invite
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._problems: dict[str, str] = {}

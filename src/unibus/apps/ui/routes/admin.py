@@ -9,7 +9,6 @@ from yarl import URL
 
 from unibus import Role
 from unibus._errors import RecoveryCodeRequiredError
-from unibus._facade import read_token
 from unibus._machine.server_layout import GATEWAY_NAME
 from unibus.admin import Revocation
 from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
@@ -27,6 +26,7 @@ from unibus.apps.ui.routes.table import PUBLIC_ORIGIN, TAKE_TOKEN, Audience, Cal
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view, draw_qr_code
 from unibus.apps.ui.views.operations import NodeView, RoomStorageView, node_views, room_storage_view
 from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
+from unibus.crypto.invites import read_token
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError
 
 routes = RouteTable()

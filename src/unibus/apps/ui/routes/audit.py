@@ -2,9 +2,9 @@
 
 from operator import attrgetter
 
-from unibus._facade import read_audit_logs
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.audit import AuditEntryView, AuditView, audit_entry_view
+from unibus.client._admin.admin import read_audit_logs
 
 MAX_ENTRIES = 200
 routes = RouteTable()

@@ -3,7 +3,6 @@
 import asyncio
 from datetime import datetime
 
-from unibus._facade import read_recovery_code, read_token
 from unibus.admin import Revocation, new_recovery_code
 from unibus.apps.ui.routes.fields import Address
 from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
@@ -14,6 +13,8 @@ from unibus.apps.ui.views.devices import (
     device_token_view,
     device_view,
 )
+from unibus.crypto.invites import read_token
+from unibus.crypto.recovery import read_recovery_code
 from unibus.errors import InvalidInputError
 
 LONG_POLL_TIMEOUT = 20.0  # seconds; browsers give up on a request before a token expires

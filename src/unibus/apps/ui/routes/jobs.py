@@ -5,9 +5,10 @@ from itertools import islice
 
 from pydantic import Field
 
-from unibus._facade import QueueOverview, QueueSummary, submitted_to
 from unibus.apps.ui.routes.table import Audience, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.views.jobs import JobsView, JobView, job_view, queue_view, rank_queue
+from unibus.client._queues.overview import QueueOverview, QueueSummary
+from unibus.client.messages import submitted_to
 from unibus.errors import ConstraintError, ForbiddenError, LimitReachedError, NotFoundError
 from unibus.queues import Job, Queue
 

@@ -15,7 +15,7 @@ MAX_TOTAL_BYTES = 2**30
 MAX_TURNS = 3  # more than one user can take
 
 
-class Spool:
+class UploadSpool:
     """Unnamed files in `directory`, for all hosted users. They are not in /tmp, which may be memory.
 
     Attributes:

@@ -5,13 +5,13 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from unibus._facade import read_token
 from unibus.admin import Revocation
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.pager.preferences.file import Preferences, Theme
 from unibus.apps.ui.routes.fields import Address, PastedToken
 from unibus.apps.ui.routes.table import LAUNCH, ON_STOP, Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.state import for_paired_browser
+from unibus.crypto.invites import read_token
 
 routes = RouteTable()
 

@@ -4,7 +4,6 @@ import time
 from contextlib import suppress
 
 from unibus import Room
-from unibus._facade import joined_at
 from unibus._machine.server_layout import GATEWAY_NAME
 from unibus.apps._sources.management import LocalGateway
 from unibus.apps._sources.visibility import Membership, select_visible
@@ -12,6 +11,7 @@ from unibus.apps.pager.self_test.verdict import UNREADABLE, Evidence, find_failu
 from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.sources import ManagementView, management_view
 from unibus.apps.ui.views.status import StatusView, source_view
+from unibus.client.room import joined_at
 from unibus.errors import NotFoundError
 
 STRIP_RESULTS = 30

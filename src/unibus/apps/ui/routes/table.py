@@ -17,7 +17,7 @@ from unibus.apps._invite_links import TakeToken
 from unibus.apps.pager.phones.journal import Creation, Level
 from unibus.apps.pager.phones.pairing import Browser, Pairings
 from unibus.apps.ui.launch import Launch
-from unibus.apps.ui.routes.spool import Spool
+from unibus.apps.ui.routes.spool import UploadSpool
 from unibus.apps.ui.session.session import Session
 from unibus.apps.ui.session.timeline import RoomTimeline
 from unibus.apps.ui.views.render_worker import RenderQuota
@@ -30,7 +30,7 @@ PAIRINGS = web.RequestKey("pairings", Pairings)  # only for paired browsers
 PUBLIC_ORIGIN = web.AppKey("public_origin", str)
 RENDER_QUOTA = web.RequestKey("render_quota", RenderQuota)  # only for hosted users
 SESSION = web.RequestKey("session", Session)  # set by a listener's guard, so that no route has one to fall back to
-SPOOL = web.RequestKey("spool", Spool)  # only for hosted users
+SPOOL = web.RequestKey("spool", UploadSpool)  # only for hosted users
 TAKE_TOKEN: web.AppKey[TakeToken] = web.AppKey("take_token")  # only on a public listener that hosts users
 PositionText = Annotated[Position, PlainValidator(Position.parse)]
 

@@ -4,12 +4,12 @@ import asyncio
 from typing import Any, Self
 
 from unibus import Profile
-from unibus._facade import DecodedToken
 from unibus._util.tasks import cancel_tasks
 from unibus.admin import Revocation
 from unibus.apps.pager.changes import Changes
 from unibus.apps.ui.views.state import LinkingView
 from unibus.apps.ui.wording import describe_error
+from unibus.crypto.invites import DecodedToken
 from unibus.errors import ConstraintError, NotFoundError, UnibusError
 from unibus.profiles import init_profile, join_profile, link_profile, recover_profile, resolve_profile
 

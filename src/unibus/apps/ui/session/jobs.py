@@ -3,8 +3,9 @@
 import asyncio
 
 from unibus import Room
-from unibus._facade import QueueOverview, open_queue_overview
 from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_shielded
+from unibus.client._queues.overview import QueueOverview
+from unibus.client.room import open_queue_overview
 
 IDLE_TIMEOUT = 90.0  # seconds; a browser lets a hidden tab ask only once a minute
 MAX_FRAMES = 20_000  # reading these takes several seconds

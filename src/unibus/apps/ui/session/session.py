@@ -12,7 +12,6 @@ from typing import Any
 
 from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
-from unibus._facade import shareable_url, watch_logs
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.tasks import cancel_tasks
@@ -35,6 +34,7 @@ from unibus.apps.ui.session.trust import Warnings
 from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.local_keys import LocalKeys, describe_local_keys
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
+from unibus.client.client import shareable_url, watch_logs
 from unibus.errors import AccessError, NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.

@@ -5,9 +5,11 @@ from contextlib import suppress
 lazy import segno
 
 from unibus import Client, Device
-from unibus._facade import is_local, parse_urls, read_token
+from unibus._util.addresses import is_local
 from unibus.admin import InviteToken, Revocation
 from unibus.apps.ui.views import View
+from unibus.client._http.nodes import parse_urls
+from unibus.crypto.invites import read_token
 
 
 class DeviceView(View):

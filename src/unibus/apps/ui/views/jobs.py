@@ -1,8 +1,10 @@
 """A room's Jobs view: its queues, and the unfinished jobs of one of them."""
 
-from unibus._facade import DEFAULT_LATE, QueueSummary, format_progress, label_state, stored_at
 from unibus.apps._rendering.summary import one_line
 from unibus.apps.ui.views import View
+from unibus.client._attention.alerts import stored_at
+from unibus.client._queues.job import format_progress, label_state
+from unibus.client._queues.overview import DEFAULT_LATE, QueueSummary
 from unibus.model.characters import excerpt
 from unibus.queues import Job
 

@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterator
 
 from unibus import Alert, Attachment, Client, Message, OpenItems, Question
-from unibus._facade import closing_of
 from unibus.apps._rendering.body import EXPANDED, Body, is_output, render_body
 from unibus.apps._rendering.images import preview_type
 from unibus.apps._rendering.mentions import mark_mentions
@@ -17,6 +16,7 @@ from unibus.apps.ui.views import View
 from unibus.apps.ui.views.local_keys import LocalKeys
 from unibus.apps.ui.views.people import label_user
 from unibus.apps.ui.views.render_worker import SENDER_QUOTAS
+from unibus.client.messages import closing_of
 from unibus.model.alerts import check_link, read_actions, read_times, strip_links
 from unibus.model.characters import MAX_QUESTION_CHARS, describe_non_ascii, excerpt, reveal, reveal_question
 from unibus.model.questions import reveal_parts

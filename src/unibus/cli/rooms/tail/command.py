@@ -13,7 +13,6 @@ lazy import socket
 import click
 
 import unibus
-from unibus import _facade
 from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.durations import parse_time
 from unibus._util.tasks import cancel_tasks, for_each, wait_first
@@ -33,7 +32,8 @@ from unibus.errors import (
     UnibusError,
 )
 lazy from unibus import Client, Message, RejectedFrame, Room, Signal
-lazy from unibus._facade import StartPosition
+lazy from unibus.client.messages import StartPosition
+lazy from unibus.client.room import ignore_requests, sync_before_cursor
 
 DEFAULT_LAST = 10
 _LATEST_TIMEOUT = 30.0  # seconds for each request, which may wait behind other users' requests
@@ -143,12 +143,12 @@ def command(
         on_rollback = None if no_follow else _report_rollback
         stream: AsyncGenerator[Message | Signal]
         if signals:
-            _facade.ignore_requests(target)
+            ignore_requests(target)
             stream = target.signals(on_rejected=on_rejected, on_rollback=on_rollback)
         elif last:
             stream = _read_from_last(target, last, prefix, follow=not no_follow)
         else:
-            _facade.sync_before_cursor(target, _sync_output)
+            sync_before_cursor(target, _sync_output)
             stream = target.messages(
                 start,
                 follow=not no_follow,

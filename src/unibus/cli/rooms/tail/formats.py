@@ -7,7 +7,6 @@ from functools import cache, lru_cache
 from typing import TypeGuard
 
 import unibus
-from unibus import _facade
 from unibus._util.text import join
 from unibus.cli.output import (
     format_json,
@@ -18,6 +17,8 @@ from unibus.cli.output import (
 from unibus.cli.rooms.terminal import print_columns, warn_of_non_ascii
 from unibus.model.characters import reveal_question
 lazy from unibus import Message, Room, Signal
+lazy from unibus.client.messages import has_headers
+lazy from unibus.model.sizes import format_size
 
 _NORMAL_PRIORITY = 3
 
@@ -94,7 +95,7 @@ def _print_text(
 
 
 def _has_headers(message: Message | Signal) -> TypeGuard[Message]:
-    return isinstance(message, unibus.Message) and _facade.has_headers(message)
+    return isinstance(message, unibus.Message) and has_headers(message)
 
 
 def _describe(message: Message) -> tuple[int, str, list[str]]:
@@ -105,7 +106,7 @@ def _describe(message: Message) -> tuple[int, str, list[str]]:
     if alert and message.headers.get("click", "") not in message.text:  # the gateway puts the link in the text
         parts.append(alert.link)
     if attachment := message.attachment:
-        parts.append(f"[file: {attachment.name}, {_facade.format_size(attachment.size)}]")
+        parts.append(f"[file: {attachment.name}, {format_size(attachment.size)}]")
     if question := message.question:  # as on a card: all of the text, and nothing that could pass as a part of it
         title = ""
         parts = [question.reveal_text() + reveal_question(message.text.removeprefix(question.text))]

@@ -7,7 +7,6 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import unibus
-from unibus import _facade
 from unibus._util.files import shell_quote
 from unibus.cli.output import (
     describe_hosts,
@@ -26,6 +25,7 @@ from unibus.errors import (
 )
 from unibus.model.characters import reveal_question
 lazy from unibus import Client, Message, Position, RejectedFrame, Room, Signal
+lazy from unibus.client.room import is_deleted
 
 WATCHED_MESSAGES = 10_000
 """How many of the last printed messages are watched, to report their deletion."""
@@ -145,7 +145,7 @@ class Printer:
                 if seen.get(room) == room.change_count:
                     continue
                 seen[room] = room.change_count
-                hides = partial(_facade.is_deleted, room)
+                hides = partial(is_deleted, room)
                 self.note_new_hosts(room)
                 printed = self._printed[room]
                 for sender, message_id, position in printed:

@@ -67,7 +67,7 @@ class Segment(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class RoomUsage:
+class CountedFrames:
     """A room's counted frames, oldest first, and the sequence after which counting continues.
 
     Frames that were purged elsewhere may still be included. That is harmless, because they are the oldest. The
@@ -77,7 +77,7 @@ class RoomUsage:
     segments: tuple[Segment, ...] = ()
     last: int = 0
 
-    def add(self, frames: Iterable[FrameSize]) -> RoomUsage:
+    def add(self, frames: Iterable[FrameSize]) -> CountedFrames:
         """Return the usage with newer frames added."""
         segments = list(self.segments)
         last = self.last
@@ -86,17 +86,17 @@ class RoomUsage:
                 segments[-1] = Segment(newest.first, last, newest.frames + 1, newest.size + size)
             else:
                 segments.append(Segment(last, last, 1, size))
-        return RoomUsage(tuple(segments), last)
+        return CountedFrames(tuple(segments), last)
 
-    def after(self, sequence: int) -> RoomUsage:
+    def after(self, sequence: int) -> CountedFrames:
         """Return the usage without the segments that end at or before `sequence`."""
-        return RoomUsage(tuple(part for part in self.segments if part.last > sequence), max(self.last, sequence))
+        return CountedFrames(tuple(part for part in self.segments if part.last > sequence), max(self.last, sequence))
 
-    def replace(self, segment: Segment, frames: Iterable[FrameSize]) -> RoomUsage:
+    def replace(self, segment: Segment, frames: Iterable[FrameSize]) -> CountedFrames:
         """Return the usage with `segment` counted again from a new scan."""
         index = self.segments.index(segment)
-        counted = RoomUsage().add(frame for frame in frames if segment.first <= frame.sequence <= segment.last)
-        return RoomUsage(self.segments[:index] + counted.segments + self.segments[index + 1 :], self.last)
+        counted = CountedFrames().add(frame for frame in frames if segment.first <= frame.sequence <= segment.last)
+        return CountedFrames(self.segments[:index] + counted.segments + self.segments[index + 1 :], self.last)
 
     def find_boundary(self, max_bytes: int) -> Segment | None:
         """Return the newest segment that does not fit `max_bytes` together with all later ones."""
@@ -105,7 +105,7 @@ class RoomUsage:
                 return segment
         return None
 
-    def trim(self, boundary: Segment, frames: Sequence[FrameSize], max_bytes: int) -> tuple[RoomUsage, int]:
+    def trim(self, boundary: Segment, frames: Sequence[FrameSize], max_bytes: int) -> tuple[CountedFrames, int]:
         """Return the usage within `max_bytes` and the last sequence to purge. The newest frame always stays.
 
         `frames` is a new scan from the start of `boundary`. If it is incomplete, the segment is kept for another try.
@@ -121,8 +121,8 @@ class RoomUsage:
             if size > max_bytes and frame.sequence != self.last:
                 end = frame.sequence
                 break
-        kept = RoomUsage().add(frame for frame in frames if frame.sequence > end)
-        return RoomUsage(kept.segments + later, self.last), end
+        kept = CountedFrames().add(frame for frame in frames if frame.sequence > end)
+        return CountedFrames(kept.segments + later, self.last), end
 
 
 def is_purge_due(oldest_age: float, max_age: int, *, is_large_store: bool) -> bool:
@@ -142,7 +142,7 @@ class RetentionEnforcer:
         self.sender_purger = sender_purger
         self._conns = conns
         self._points = points
-        self._usage: dict[str, RoomUsage] = {}
+        self._usage: dict[str, CountedFrames] = {}
         self._latest_limits: dict[str, _Limits] = {}
         self._oldest: dict[str, float] = {}  # by room, the Unix time of the first frame when it was last looked up
         self._erased: dict[str, set[int]] = {}
@@ -219,8 +219,8 @@ class RetentionEnforcer:
             self._usage[room] = await self._skip_backlog(room, usage, max_bytes) if unfinished else usage
         return unfinished
 
-    async def _recount_erased(self, room: str) -> RoomUsage:
-        usage = self._usage.setdefault(room, RoomUsage())
+    async def _recount_erased(self, room: str) -> CountedFrames:
+        usage = self._usage.setdefault(room, CountedFrames())
         erased = set(self._erased.get(room, ()))
         for segment in usage.segments:
             if any(segment.first <= sequence <= segment.last for sequence in erased):
@@ -231,7 +231,7 @@ class RetentionEnforcer:
         self._erased.get(room, set()).difference_update(erased)
         return usage
 
-    async def _skip_backlog(self, room: str, usage: RoomUsage, max_bytes: int) -> RoomUsage:
+    async def _skip_backlog(self, room: str, usage: CountedFrames, max_bytes: int) -> CountedFrames:
         """Skip the frames that cannot fit however small they are, so that senders cannot outrun the scan."""
         max_frames = max_bytes // FRAME_OVERHEAD + 1
         count = partial(count_after, self._conns, room)

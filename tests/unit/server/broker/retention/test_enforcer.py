@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.server.broker.retention.enforcer import SEGMENT_BYTES, SEGMENT_FRAMES, RoomUsage, Segment
+from unibus.server.broker.retention.enforcer import SEGMENT_BYTES, SEGMENT_FRAMES, CountedFrames, Segment
 from unibus.server.broker.stream.frame_sizes import FrameSize
 
 SIZES = st.lists(st.integers(1, SEGMENT_BYTES), min_size=1, max_size=30)
@@ -15,8 +15,8 @@ def frames(sizes: list[int], first: int = 1) -> list[FrameSize]:
     return [FrameSize(sequence, size) for sequence, size in enumerate(sizes, first)]
 
 
-def trim(counted: list[FrameSize], rescanned: list[FrameSize], max_bytes: int) -> tuple[RoomUsage, int]:
-    usage = RoomUsage().add(counted)
+def trim(counted: list[FrameSize], rescanned: list[FrameSize], max_bytes: int) -> tuple[CountedFrames, int]:
+    usage = CountedFrames().add(counted)
     boundary = usage.find_boundary(max_bytes)
     return (usage, 0) if boundary is None else usage.trim(boundary, rescanned, max_bytes)
 
@@ -31,7 +31,7 @@ def exact_end(sizes: list[int], max_bytes: int) -> int:
 )
 def test_the_newest_frames_that_fit_are_kept(sizes: list[int], max_bytes: int, end: int) -> None:
     kept = Segment(end + 1, len(sizes), len(sizes) - end, sum(sizes[end:]))
-    assert trim(frames(sizes), frames(sizes), max_bytes) == (RoomUsage((kept,), len(sizes)), end)
+    assert trim(frames(sizes), frames(sizes), max_bytes) == (CountedFrames((kept,), len(sizes)), end)
 
 
 @given(SIZES, LIMITS)
@@ -56,9 +56,9 @@ def test_an_incomplete_rescan_is_repeated() -> None:
 
 
 def test_usage_accumulates_in_segments() -> None:
-    usage = RoomUsage().add(frames([1, 2], 3)).add([]).add(frames([1] * SEGMENT_FRAMES, 9))
+    usage = CountedFrames().add(frames([1, 2], 3)).add([]).add(frames([1] * SEGMENT_FRAMES, 9))
     last = 8 + SEGMENT_FRAMES
     segments = Segment(3, last - 2, SEGMENT_FRAMES, SEGMENT_FRAMES + 1), Segment(last - 1, last, 2, 2)
-    assert usage == RoomUsage(segments, last)
-    assert usage.after(last - 2) == RoomUsage(segments[1:], last)
-    assert usage.after(last + 5) == RoomUsage((), last + 5)
+    assert usage == CountedFrames(segments, last)
+    assert usage.after(last - 2) == CountedFrames(segments[1:], last)
+    assert usage.after(last + 5) == CountedFrames((), last + 5)

@@ -3,13 +3,16 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 from tests.support.polling import eventually
-from unibus import Message, Room
+from unibus import Message, Room, connect
 from unibus._util.tasks import cancel_tasks
+from unibus.client._config.identity_file import new_identity
 from unibus.client._queues.events import QueueEvent
 from unibus.queues import Job, Queue
+from unibus.testing import TemporaryBus
 
 TIMEOUT = 60
 Open = Callable[[str], Awaitable[Room]]
@@ -69,3 +72,14 @@ async def send_all(room: Room, texts: Sequence[str]) -> None:
 
 async def forge(room: Room, event: QueueEvent) -> None:
     await room.queue("q")._log.send(event)  # noqa: SLF001 - the public API cannot send a false event
+
+
+@asynccontextmanager
+async def stolen_device(bus: TemporaryBus, room: Room, handle: str, tmp_path: Path) -> AsyncIterator[Room]:
+    """Yield the room as opened by another device of `handle`, and revoke that device afterwards."""
+    laptop = new_identity(tmp_path / "laptop.nk")
+    async with connect(profile=bus.profile(handle)) as client:
+        await client.devices.add("stolen", laptop)
+        async with connect(bus.url, laptop) as thief:
+            yield await thief.room(room.id)
+        await client.devices.revoke("stolen")

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Locator, Page, expect
 
-from tests.integration.queues.test_queue import Recorder, wait_for_jobs, working
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
 from tests.support.polling import eventually
+from tests.support.queues import Recorder, wait_for_jobs, working
 from tests.support.ui import account_of
 from tests.system.ui.pages import Chat, OpenPage, check_all_variants, check_screen, press, see, submit
 from unibus import Message

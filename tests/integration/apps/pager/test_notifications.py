@@ -19,12 +19,12 @@ from jeepney import DBusAddress, HeaderFields, MessageType, message_bus, new_met
 from jeepney.io.asyncio import DBusConnection, open_dbus_connection
 from yarl import URL
 
-from tests.integration.queues.test_queue import working
 from tests.support.bus import RunningBus, run_bus
 from tests.support.phones import ReminderClock
 from tests.support.polling import eventually
 from tests.support.proxies import ProxyState, proxied_nodes
 from tests.support.questions import DISGUISED, REVEALED, raw_question
+from tests.support.queues import working
 from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus import Alert, Client, Message, Position, Room
 from unibus._util.tasks import cancel_tasks

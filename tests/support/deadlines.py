@@ -4,12 +4,11 @@ This reaches nodes in the test's process and forked daemons, but not programs in
 confirmation of a revocation keep their real values, because the cluster's guarantees depend on them.
 """
 
-from unibus.server.broker import system_connections
+from unibus.server.broker import room_meter, system_connections
 from unibus.server.broker.auth import callout, login_queue
 from unibus.server.broker.external import preflight
 from unibus.server.broker.ingest import service as ingest
 from unibus.server.broker.process import config
-from unibus.server.broker.sizes import room_meter
 from unibus.server.services.records import membership
 from unibus.server.store.kv import bucket, engine, writer
 

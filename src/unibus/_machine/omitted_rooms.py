@@ -9,7 +9,7 @@ from unibus._util.text import sanitize
 from unibus._util.versions import FileFormat
 
 _FILE_NAME = "omitted-rooms.json"
-_FORMAT = FileFormat("list of the rooms that backups leave out", "the next backup chooses anew", is_disposable=True)
+_FORMAT = FileFormat("list of the rooms that backups leave out", "the next backup chooses again", is_disposable=True)
 
 
 @dataclass(frozen=True, slots=True)

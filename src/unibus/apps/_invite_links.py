@@ -9,9 +9,9 @@ from yarl import URL
 
 from unibus import Client, Room
 from unibus._errors import UnreachableError
-from unibus._util import outbound
 from unibus._util.addresses import try_parse_base_url
 from unibus.admin import Admin, InviteToken
+from unibus.apps import outbound
 from unibus.errors import AccessError, ConstraintError, ForbiddenError, InvalidInputError, UnibusError
 
 LINK_TTL = 7 * 86400  # seconds

@@ -8,7 +8,8 @@ from yarl import URL
 
 from unibus._errors import UnreachableError, describe_os_error
 from unibus._machine.server_layout import INSTANCE_HEADER, ServerLayout
-from unibus._util import files, outbound
+from unibus._util import files
+from unibus.apps import outbound
 
 TIMEOUT = 15.0  # seconds; longer than Caddy waits for a frozen interface
 _log = logging.getLogger(__name__)

@@ -14,8 +14,8 @@ from unibus._util.platforms import require_server_support
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_qr
 from unibus.cli.ui import ping_url_option
+lazy from unibus._machine.sd_notify import feed_watchdog, send_fields, socket_address
 lazy from unibus._machine.server_layout import ServerLayout
-lazy from unibus._util.sd_notify import feed_watchdog, send_fields, socket_address
 lazy from unibus.apps._setup_link import renew_link
 lazy from unibus.ops.serve import checks, container
 lazy from unibus.ops.serve.server import NAME, run_server

@@ -22,10 +22,10 @@ from unibus._errors import (
     UnreachableError,
 )
 from unibus._machine.profile_files import ProfileFile
-from unibus._util.sd_notify import extend_stop_timeout
+from unibus._machine.sd_notify import extend_stop_timeout
+from unibus._machine.working_directory import WorkingDirectory
 from unibus._util.tasks import BackgroundTasks, backoff_delays, running_loop, wait_first
 from unibus._util.versions import FileFormat
-from unibus._util.working_directory import WorkingDirectory
 from unibus.client._bots.chains import DEFAULT_MAX_DEPTH, BotChains
 from unibus.client._bots.handlers import call_handler, is_last_attempt, working_directory
 from unibus.client._bots.main_loop import handle_signals, is_child_importing_main

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from unibus._util.sd_notify import extend_stop_timeout
-from unibus._util.working_directory import WorkingDirectory
+from unibus._machine.sd_notify import extend_stop_timeout
+from unibus._machine.working_directory import WorkingDirectory
 from unibus.client._bots.handlers import working_directory
 from unibus.client._bots.main_loop import handle_signals
 from unibus.client._queues.job import JobMessage

@@ -31,7 +31,7 @@ def published(trace: Path, prefix: str) -> list[dict[str, Any]]:
 
 @dataclass(frozen=True)
 class NextClient:
-    """A user of the next release's library, who connects anew for each action."""
+    """A user of the next release's library, who connects again for each action."""
 
     process: Executor
     url: str

@@ -25,7 +25,8 @@ from tests.support.processes import trace_nats_server
 from unibus._util.tasks import cancel_tasks
 from unibus.crypto.encoding import dump_json
 from unibus.model import subjects
-from unibus.server.broker.indexes import block_files, keeper, loading_gate
+from unibus.server.broker.filestore import block_files
+from unibus.server.broker.indexes import keeper, loading_gate
 from unibus.server.broker.session import services
 from unibus.server.broker.settings.options import BrokerOptions
 

@@ -23,8 +23,9 @@ from tests.system.disk.large_store import (
 from unibus._errors import BrokerUnavailableError
 from unibus.model import subjects
 from unibus.model.api.health import IndexStatus
-from unibus.server.broker.indexes import block_table, keeper, loading_gate
-from unibus.server.broker.indexes.block_table import INDEX_LIFETIME
+from unibus.server.broker.filestore import block_table
+from unibus.server.broker.filestore.block_table import INDEX_LIFETIME
+from unibus.server.broker.indexes import keeper, loading_gate
 from unibus.server.broker.retention.marker_purge import PURGE_FILE
 from unibus.server.broker.retention.sender_purge import UnfinishedPurge
 from unibus.server.broker.scrub.scrubber import Scrubber

@@ -46,7 +46,8 @@ from unibus.model import subjects
 from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
-from unibus.server.broker.indexes import block_files, keeper, loading_gate
+from unibus.server.broker.filestore import block_files
+from unibus.server.broker.indexes import keeper, loading_gate
 from unibus.server.broker.process import write_errors
 from unibus.server.broker.scrub import inspection
 from unibus.server.broker.scrub.scrubber import Scrubber

@@ -21,8 +21,8 @@ from tests.support.server import TIMEOUT, Server
 from tests.support.site import ANY, HIDDEN, Site
 from tests.support.ui import call
 from unibus._errors import UnreachableError
-from unibus._util import outbound
 from unibus._util.tls import create_server_context
+from unibus.apps import outbound
 from unibus.apps._web import serve
 from unibus.apps.pager.phones.webpush import PushSender, Subscription
 from unibus.errors import InvalidInputError

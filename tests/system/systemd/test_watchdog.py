@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.support.gateway import run_app_bus
 from tests.support.polling import wait_until
 from tests.support.user_manager import PYTHON, UserManager
-from unibus._util import sd_notify
+from unibus._machine import sd_notify
 from unibus.ops.systemd.units import KINDS, WATCHDOG
 
 # Its only task ends when the file `end` appears.

@@ -60,7 +60,7 @@ async def test_sizes_after_a_restart_and_a_purge(node: RunningBus, open_page: Op
 async def test_size_is_unknown_while_the_node_measures(
     open_page: OpenPage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("unibus.server.broker.sizes.block_totals.REST_FACTOR", 1e9)
+    monkeypatch.setattr("unibus.server.broker.filestore.block_totals.REST_FACTOR", 1e9)
     async with run_bus(tmp_path / "data", users=["ada"]) as bus, bus.connect_as("ada") as ada:
         await (await ada.create_room("chat")).send("short")
         page = await open_page(account_of("ada", bus.url, tmp_path))

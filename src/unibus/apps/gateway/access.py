@@ -19,9 +19,9 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from unibus._errors import RequestTimeoutError
-from unibus._util.lenient_base64 import decode_base64
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._json_file import hash_secret
+from unibus.apps._lenient_base64 import decode_base64
 from unibus.apps._sources.tokens import Access, Token, TokenStore
 from unibus.apps._web import mark_authenticated
 from unibus.apps.gateway.bus import Bus

@@ -19,9 +19,9 @@ from yarl import URL
 
 from unibus import Client
 from unibus._errors import StartupError
+from unibus._machine.sd_notify import feed_watchdog
 from unibus._machine.server_layout import SHADOWED_ROOMS, ServerLayout
 from unibus._util.addresses import connect_host
-from unibus._util.sd_notify import feed_watchdog
 from unibus._util.tasks import cancel_tasks
 from unibus._util.tls import switch_context
 from unibus.apps._public_address import probe_address

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus._util import outbound
+from unibus.apps import outbound
 from unibus.apps.pager.notice import describe_ping_failure
 from unibus.apps.pager.session import UserSession
 

@@ -25,9 +25,9 @@ from yarl import URL
 
 from unibus import Profile
 from unibus._errors import StartupError
+from unibus._machine.sd_notify import feed_watchdog
 from unibus._machine.server_layout import ROOT, ServerLayout
 from unibus._util import files
-from unibus._util.sd_notify import feed_watchdog
 from unibus._util.tasks import cancel_tasks
 from unibus.apps._json_file import new_secret
 from unibus.apps._setup_link import find_owner

@@ -15,9 +15,9 @@ import unibus
 from unibus._errors import StartupError, describe_os_error
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import GATEWAY_NAME, ServerPorts
+from unibus._machine.working_directory import make_absolute
 from unibus._util.durations import format_duration, format_period, parse_duration
 from unibus._util.files import replace_if_changed, shell_quote
-from unibus._util.working_directory import make_absolute
 from unibus.cli.context import CliContext, in_server_option, pass_cli, run
 from unibus.cli.output import (
     examples,

@@ -12,8 +12,8 @@ import click
 import unibus
 from unibus._errors import NO_DATA_ADVICE
 from unibus._machine.server_layout import ServerLayout
+from unibus._machine.working_directory import make_absolute
 from unibus._util.files import shell_quote
-from unibus._util.working_directory import make_absolute
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples, print_note, print_qr
 from unibus.cli.service.steps import (

@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from typing import Any
 
-from unibus._util.working_directory import WorkingDirectory
+from unibus._machine.working_directory import WorkingDirectory
 from unibus.errors import JobError, UnibusError
 
 _limit = ContextVar[asyncio.Timeout | None]("limit", default=None)

@@ -364,7 +364,7 @@ class QueueLog:
             raise InvalidInputError(
                 f"{' and '.join(former)} ran queue {self.name!r} before, so finished jobs would run again: "
                 f"to continue that queue, pass {options} (in Python, workers=); "
-                "to begin anew, pass --since start or --since now (in Python, since=)"
+                "to begin afresh, pass --since start or --since now (in Python, since=)"
             )
 
     def may_write(self, handle: str) -> bool:

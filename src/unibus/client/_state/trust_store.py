@@ -22,9 +22,9 @@ from typing import Any, NamedTuple
 from filelock import FileLock, Timeout
 
 from unibus._errors import WrongBusError, describe_os_error, is_disk_full
+from unibus._machine.working_directory import make_absolute
 from unibus._util.files import replace, retry_while_shared, write_new
 from unibus._util.versions import FileFormat
-from unibus._util.working_directory import make_absolute
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import unb64u

@@ -14,9 +14,10 @@ from yarl import URL
 
 from unibus._errors import StartupError, UnreachableError
 from unibus._machine.server_layout import BUS_PATH, INSTANCE_HEADER, INSTANCE_VARIABLE
-from unibus._util import files, outbound
+from unibus._util import files
 from unibus._util.addresses import host_port
 from unibus._util.version import full_version
+from unibus.apps import outbound
 from unibus.apps._server import has_gateway
 from unibus.apps._web import serve
 from unibus.ops.serve import checks, components

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+from unibus._machine.sd_notify import send_fields, socket_address, watchdog_interval
 from unibus._machine.server_layout import RECOVERY_TIMEOUT
-from unibus._util.sd_notify import send_fields, socket_address, watchdog_interval
 from unibus.model.api.health import BrokerStatus
 from unibus.server.broker.session.scope import START_TIMEOUT, STOP_TIMEOUT
 from unibus.server.broker.session.supervisor import MAX_RESTART_DELAY

@@ -18,7 +18,7 @@ from unibus.client._config.identity_file import save_identity
 from unibus.crypto.encoding import b64u
 from unibus.errors import ForbiddenError, UnknownUserError
 from unibus.model.api.usage import ConnectionList
-from unibus.server.broker.sizes.room_meter import STORED_OVERHEAD
+from unibus.server.broker.room_meter import STORED_OVERHEAD
 from unibus.server.services import usage
 from unibus.server.services.interfaces import MessageUsage
 

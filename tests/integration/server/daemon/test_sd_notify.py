@@ -13,7 +13,7 @@ import pytest
 from tests.support.daemon import Daemon, run_until_exit, spawn
 from tests.support.nats_server import write_fake_server, write_server_wrapper
 from tests.support.processes import TIMEOUT, kill_nats_server, nats_server_pids
-from unibus._util.sd_notify import encode_message, socket_address, watchdog_interval
+from unibus._machine.sd_notify import encode_message, socket_address, watchdog_interval
 from unibus.model.api.health import BrokerStatus
 from unibus.server.daemon.main import status_line
 from unibus.server.daemon.sd_notify import (

@@ -2,7 +2,7 @@
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from unibus._util.lenient_base64 import decode_base64
+from unibus.apps._lenient_base64 import decode_base64
 from unibus.apps.pager.phones.webpush import SubscriptionKeys, encrypt
 
 

@@ -30,11 +30,11 @@ from pydantic import BaseModel, Field, ValidationError, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
-from unibus._util import outbound
 from unibus._util.addresses import try_parse_ip
-from unibus._util.lenient_base64 import decode_base64
 from unibus._util.proxy import proxy_for
 from unibus._util.text import sanitize, shorten
+from unibus.apps import outbound
+from unibus.apps._lenient_base64 import decode_base64
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.alerts import DEFAULT_PRIORITY
 

@@ -4,7 +4,7 @@ from yarl import URL
 
 from unibus._errors import StartupError
 from unibus._machine.server_layout import ServerLayout
-from unibus._util import outbound
+from unibus.apps import outbound
 from unibus.apps._public_address import TIMEOUT
 from unibus.apps._sources.diagnosis import Finding
 from unibus.apps.pager.self_test.certificate import find_renewal_problem

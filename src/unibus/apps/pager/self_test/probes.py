@@ -12,7 +12,7 @@ from yarl import URL
 from unibus import profiles
 from unibus._machine.disk_reserve import reserve_size
 from unibus._machine.server_layout import GATEWAY_NAME, ServerLayout
-from unibus._util import outbound
+from unibus.apps import outbound
 from unibus.apps._public_address import probe_address
 from unibus.apps._server import has_gateway
 from unibus.apps._sources.checks import OWN_ROOM_SUFFIX

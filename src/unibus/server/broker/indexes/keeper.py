@@ -24,8 +24,8 @@ from unibus.model.api.health import IndexStatus
 from unibus.model.sizes import format_size
 from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.indexes.block_files import has_blank_block, list_blocks, locate_blocks, read_first_sequence
-from unibus.server.broker.indexes.block_table import Block, BlockTable, estimate_memory
+from unibus.server.broker.filestore.block_files import has_blank_block, list_blocks, locate_blocks, read_first_sequence
+from unibus.server.broker.filestore.block_table import Block, BlockTable, estimate_memory
 from unibus.server.broker.process import memory
 from unibus.server.broker.settings.cluster import DIRECT_GET
 from unibus.server.broker.system_connections import SystemConnections, connect_core

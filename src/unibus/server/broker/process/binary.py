@@ -24,8 +24,7 @@ MIN_EMBEDDED_VERSION = (2, 15)
 TESTED_SERIES = (2, 15)
 """The series of nats-server that the tests run, and that `pyproject.toml` installs.
 
-The daemon depends on internals of the nats-server that it runs: the layout of a block (`indexes/block_files.py`), the
-lifetime of a block's index (`indexes/block_table.py`) and the file `index.db` (`stale_index.py`).
+The daemon depends on internals of the nats-server that it runs, which `broker/filestore/` describes.
 """
 _VULNERABLE_RANGES = ((MIN_VERSION, (2, 12, 12)), ((2, 14, 0), (2, 14, 3)))
 """For each series, the first accepted version and the version that has fixed the advisories of 29 June 2026."""

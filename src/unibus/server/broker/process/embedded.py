@@ -11,12 +11,12 @@ from unibus._errors import BrokerUnavailableError, StartupError, describe_os_err
 from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import write_new
 from unibus._util.tasks import cancel_tasks
+from unibus.server.broker.filestore.stale_index import remove_stale_indexes
 from unibus.server.broker.process import binary, config
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.route_log import RouteLog
-from unibus.server.broker.process.stale_index import remove_stale_indexes
 from unibus.server.broker.process.write_errors import wait_for_write_error
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions

@@ -17,11 +17,11 @@ from nats.aio.client import Client
 from unibus._errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus._util.files import write_new
 from unibus.model.sizes import format_size
+from unibus.server.broker.filestore.stale_index import remove_stale_indexes
 from unibus.server.broker.process import binary
 from unibus.server.broker.process.config import UNLIMITED_BYTES, dump_config
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
-from unibus.server.broker.process.stale_index import remove_stale_indexes
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.snapshots import snapshot

@@ -17,7 +17,8 @@ from unibus.server.broker.connections.staleness import watch_staleness
 from unibus.server.broker.connections.traffic import watch_traffic
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.context import SessionContext
-from unibus.server.broker.indexes.block_files import locate_blocks
+from unibus.server.broker.filestore.block_files import locate_blocks
+from unibus.server.broker.filestore.block_totals import BlockTotals
 from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
@@ -25,14 +26,13 @@ from unibus.server.broker.ingest.quota import MessageQuota
 from unibus.server.broker.ingest.service import IngestService
 from unibus.server.broker.process.interface import NatsAddress
 from unibus.server.broker.retention.enforcer import RetentionEnforcer
+from unibus.server.broker.room_meter import RoomMeter
 from unibus.server.broker.scrub.history_gate import HistoryGate
 from unibus.server.broker.scrub.reports import ReplicaReports
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.monitor import NatsMonitor
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.settings.options import BusAuth
-from unibus.server.broker.sizes.block_totals import BlockTotals
-from unibus.server.broker.sizes.room_meter import RoomMeter
 from unibus.server.broker.stream.latest import LatestFrames
 from unibus.server.broker.stream.limits import StreamLimits
 from unibus.server.broker.stream.read_gate import ReadGate

@@ -13,8 +13,8 @@ from pathlib import Path
 from urllib.parse import SplitResult, unquote
 
 from unibus._errors import StartupError
+from unibus._machine.working_directory import make_absolute
 from unibus._util.addresses import is_loopback, is_wildcard, try_split_nats_url
-from unibus._util.working_directory import make_absolute
 from unibus.model.names import NODE
 from unibus.server.broker.settings.cluster import REPLICA_COUNTS
 from unibus.server.daemon.config.flags import (

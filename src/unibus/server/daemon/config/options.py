@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 from yarl import URL
 
 from unibus._errors import StartupError
+from unibus._machine.working_directory import make_absolute
 from unibus._util.addresses import is_loopback, split_host_port
 from unibus._util.platforms import MACOS
-from unibus._util.working_directory import make_absolute
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from unibus._util.lenient_base64 import decode_base64
+from unibus.apps._lenient_base64 import decode_base64
 
 
 @given(st.binary(max_size=50))

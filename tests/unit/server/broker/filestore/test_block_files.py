@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.server.broker.indexes.block_files import has_blank_block, list_blocks, read_first_sequence
+from unibus.server.broker.filestore.block_files import has_blank_block, list_blocks, read_first_sequence
 
 TOMBSTONE = 1 << 62
 ERASED = 1 << 63

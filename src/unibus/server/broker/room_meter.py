@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from cachetools import TTLCache
 
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.sizes.block_totals import BlockTotals
+from unibus.server.broker.filestore.block_totals import BlockTotals
 from unibus.server.broker.stream.floors import list_contents
 from unibus.server.broker.stream.frame_sizes import StoredFrame, find_first_after, find_newest
 from unibus.server.broker.stream.read_gate import ReadGate

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import takewhile
 
-from unibus.server.broker.indexes.block_files import BlockId
+from unibus.server.broker.filestore.block_files import BlockId
 
 INDEX_LIFETIME = 120.0
 """Seconds after its last use at which nats-server drops a block's index (`defaultFssExpiration` in filestore.go)."""

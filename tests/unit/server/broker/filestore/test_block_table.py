@@ -1,7 +1,7 @@
 """Which indexes are loaded, what a reader would have to load, and how much memory the indexes take."""
 
-from unibus.server.broker.indexes.block_files import BlockId
-from unibus.server.broker.indexes.block_table import INDEX_LIFETIME, BlockTable, estimate_memory
+from unibus.server.broker.filestore.block_files import BlockId
+from unibus.server.broker.filestore.block_table import INDEX_LIFETIME, BlockTable, estimate_memory
 from unibus.server.broker.process.memory import MIN_SOFT_LIMIT
 
 FULL = 8 << 20

@@ -9,7 +9,8 @@ import pytest
 from tests.support.broker.blocks import BLOCK_BYTES, CACHE_SECONDS, count_bytes_read
 from tests.support.broker.harness import ROOM, BrokerHarness
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.sizes import block_totals, room_meter
+from unibus.server.broker import room_meter
+from unibus.server.broker.filestore import block_totals
 
 QUIET_ROOMS = [letter * 26 for letter in "cde"]
 

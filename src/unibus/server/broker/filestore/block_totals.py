@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from unibus._util.tasks import cancel_tasks
 from unibus.model.subjects import room_messages
-from unibus.server.broker.indexes.block_files import iter_messages
+from unibus.server.broker.filestore.block_files import iter_messages
 
 STEP_FRAMES = 1000  # which take about a millisecond
 REST_FACTOR = 3  # after each step, senders get this many times the step's duration

@@ -1,1 +1,0 @@
-"""Measures what each room stores."""

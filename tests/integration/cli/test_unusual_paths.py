@@ -10,7 +10,7 @@ import pytest
 from tests.support.bus import run_bus_sync
 from tests.support.cli import UNIBUS, CliUser
 from tests.support.cluster import open_cluster
-from unibus.model.api.health import BrokerStatus, StoreStatus
+from unibus.model.api.health import BrokerStatus, HealthReason, StoreStatus
 from unibus.server.daemon.health_report import build_health
 
 NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\xff\xc3")
@@ -47,7 +47,7 @@ def test_health_reason_with_path_is_serializable() -> None:
         version="1",
         uptime=0,
         initialized=True,
-        store=StoreStatus(engine="sqlite", reasons=[NAME]),
+        store=StoreStatus(engine="sqlite", reasons=[HealthReason(NAME)]),
         broker=BrokerStatus(auth="enforce", reason=NAME),
     )
     assert "josé" in report.model_dump_json()

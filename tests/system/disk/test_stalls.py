@@ -43,6 +43,7 @@ from unibus.client._reading.delivery import IDLE_TIMEOUT
 from unibus.crypto.encoding import dump_json
 from unibus.errors import UnavailableError
 from unibus.model import subjects
+from unibus.model.api.health import HealthReason
 from unibus.server.broker import lost_replies, system_connections
 from unibus.server.broker.consumers import deleter, manager, seek
 from unibus.server.broker.consumers.listing import list_consumer_names
@@ -111,8 +112,7 @@ async def test_long_purge_is_reported_and_finishes(store: LargeStore) -> None:
         await store.log.wait_for("nats-server is stalled")
         status = store.broker.status()
         assert status.ready
-        assert status.reasons == [stall.STALLED]
-        assert status.reason_codes[stall.STALLED] == "overloaded"
+        assert status.reasons == [HealthReason(stall.STALLED, "overloaded")]
         await purge
     await eventually(lambda: not store.broker.status().reasons)
     assert await count_frames(store) == 2

@@ -5,6 +5,7 @@ pessimistic: an omitted field never makes a node look healthy or secure. Fields 
 daemon's health evaluation and are not serialized.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field, RootModel, model_validator
@@ -39,6 +40,19 @@ ReasonCode = Literal[
 """The kind of problem that a reason describes. A code is stable, while a reason's text may change in any release."""
 
 
+@dataclass(frozen=True, slots=True)
+class HealthReason:
+    """A problem that degrades a node, as one of its components reports it.
+
+    Attributes:
+        text: For people: what is wrong, and what to do.
+        code: For programs, which never decide from `text`.
+    """
+
+    text: str
+    code: ReasonCode | None = None
+
+
 class StoreStatus(Response):
     """The record store. Fields that do not apply to its engine, or are unknown, are null."""
 
@@ -54,8 +68,7 @@ class StoreStatus(Response):
     lag: int | None = Field(default=None, description="Messages by which this node trails the leader.")
     ha: bool | None = Field(default=None, description="The records survive the loss of one node.")
     claims_pruned_until: SkipJsonSchema[int | None] = Field(default=None, exclude=True, description="Unix seconds.")
-    reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
-    reason_codes: SkipJsonSchema[dict[str, ReasonCode]] = Field(default={}, exclude=True)
+    reasons: SkipJsonSchema[list[HealthReason]] = Field(default=[], exclude=True)
 
 
 class RouteStatus(Response):
@@ -172,8 +185,7 @@ class BrokerStatus(Response):
     tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
     write_error: SkipJsonSchema[bool] = Field(default=False, exclude=True)
     cluster: SkipJsonSchema[ClusterStatus | None] = Field(default=None, exclude=True)
-    reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
-    reason_codes: SkipJsonSchema[dict[str, ReasonCode]] = Field(default={}, exclude=True)
+    reasons: SkipJsonSchema[list[HealthReason]] = Field(default=[], exclude=True)
 
 
 class TlsStatus(Response):
@@ -181,15 +193,14 @@ class TlsStatus(Response):
 
     version: str | None
     not_after: float | None
-    reasons: list[str] = Field(default=[])
+    reasons: list[HealthReason] = Field(default=[])
 
 
 class HeartbeatStatus(Response):
     """The cluster's nodes, and the problems that the nodes' heartbeats reveal."""
 
     nodes: list[NodeStatus]
-    reasons: list[str] = Field(default=[])
-    reason_codes: dict[str, ReasonCode] = Field(default={})
+    reasons: list[HealthReason] = Field(default=[])
     connected: bool = Field(default=False, description="This node serves, and all nodes reach each other.")
 
 

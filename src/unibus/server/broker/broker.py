@@ -10,7 +10,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.model.api.health import BrokerStatus, ReasonCode
+from unibus.model.api.health import BrokerStatus, HealthReason
 from unibus.model.api.schemas import LatestFrame
 from unibus.model.api.usage import ConnectionList
 from unibus.model.bodies import RoomDelete
@@ -23,7 +23,6 @@ from unibus.server.broker.context import BrokerHooks, SessionContext
 from unibus.server.broker.ingest.overload import OVERLOADED
 from unibus.server.broker.ingest.quota import QUOTA_EXCEEDED
 from unibus.server.broker.process.status import NatsStatus
-from unibus.server.broker.scrub.history_gate import UNCONFIRMED
 from unibus.server.broker.session.services import NatsSession
 from unibus.server.broker.session.stall import STALLED
 from unibus.server.broker.session.supervisor import NatsSupervisor
@@ -137,9 +136,8 @@ class Broker:
             up=nats_status is not None,
             ready=nats_status is not None and not reason,
             reason=self._options.redact_paths(reason),
-            reasons=self._problems(storage_problem, up=nats_status is not None, unavailable=bool(reason)),
+            reasons=list(self._find_problems(storage_problem, up=nats_status is not None, unavailable=bool(reason))),
             write_error=bool(storage_problem),
-            reason_codes=_reason_codes(session, storage_problem),
             auth=self._options.mode.value if session and session.monitor.config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
@@ -148,22 +146,26 @@ class Broker:
             **(_session_fields(session, nats_status) if session else {}),
         )
 
-    def _problems(self, storage_problem: str, *, up: bool, unavailable: bool) -> list[str]:
+    def _find_problems(self, storage_problem: str, *, up: bool, unavailable: bool) -> Iterator[HealthReason]:
         session = self.supervisor.session
-        problems = [self._backend.route_hint() if unavailable else "", storage_problem]
         if session and up and not session.monitor.config_matches:
-            problems.insert(0, CONFIG_MISMATCH)
-        if session and up and not unavailable:
-            problems += session.scrubber.problems
-        if session and session.limits:
-            problems += session.limits.problems
-        if session and session.quota and session.quota.exceeded:
-            problems.append(QUOTA_EXCEEDED)
-        if session and session.ingest.is_overloaded:
-            problems.append(OVERLOADED)
-        if session and up and session.monitor.stall.is_reading:
-            problems.append(STALLED)
-        return [problem for problem in problems if problem]
+            yield HealthReason(CONFIG_MISMATCH)
+        if unavailable and (route_hint := self._backend.route_hint()):
+            yield HealthReason(route_hint)
+        if storage_problem:
+            yield HealthReason(storage_problem, "messages-unwritable")
+        if session is None:
+            return
+        if up and not unavailable:
+            yield from session.scrubber.problems
+        if session.limits:
+            yield from session.limits.problems
+        if session.quota and session.quota.exceeded:
+            yield HealthReason(QUOTA_EXCEEDED, "disk-low")
+        if session.ingest.is_overloaded:
+            yield HealthReason(OVERLOADED, "overloaded")
+        if up and session.monitor.stall.is_reading:
+            yield HealthReason(STALLED, "overloaded")
 
     async def list_connections(self, nodes: Collection[str]) -> ConnectionList:
         """Return the members' connections to this node and to the cluster's other `nodes`."""
@@ -281,26 +283,6 @@ def _session_fields(session: NatsSession, nats_status: NatsStatus | None) -> dic
         fields["indexes"] = session.index_keeper.status() if session.index_keeper else None
         fields |= {name: getattr(nats_status, name) for name in _NATS_STATUS_FIELDS}
     return fields
-
-
-def _reason_codes(session: NatsSession | None, storage_problem: str) -> dict[str, ReasonCode]:
-    """Return the codes of the reasons that the broker may currently report."""
-    codes: dict[str, ReasonCode] = {
-        QUOTA_EXCEEDED: "disk-low",
-        OVERLOADED: "overloaded",
-        STALLED: "overloaded",
-        UNCONFIRMED: "history-unconfirmed",
-    }
-    if storage_problem:
-        codes[storage_problem] = "messages-unwritable"
-    if session:
-        for replica in session.replica_reports.replicas:
-            if replica.damaged:
-                codes[str(replica)] = "data-damaged"
-    if session and session.limits:
-        for problem in session.limits.problems:
-            codes[problem] = "blobs-nearly-full"
-    return codes
 
 
 def build_announcements(

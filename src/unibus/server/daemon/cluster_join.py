@@ -15,7 +15,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus import __version__
 from unibus._errors import StartupError, StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.model.api.health import BrokerStatus, HeartbeatStatus, ReasonCode
+from unibus.model.api.health import BrokerStatus, HealthReason, HeartbeatStatus
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.heartbeats import (
     Heartbeat,
@@ -159,31 +159,31 @@ class PeerTracker:
         if self.kv is None:
             return None
         states = self.node_states()
-        reasons = [f"node {node.name} was last seen {node.age:.0f} s ago" for node in states if not node.alive]
-        codes: dict[str, ReasonCode] = dict.fromkeys(reasons, "node-down")
-        reasons += describe_broken_links(states)
-        if (reason := self._find_conflict(states)) is not None:
-            reasons.append(reason)
+        reasons = [
+            HealthReason(f"node {node.name} was last seen {node.age:.0f} s ago", "node-down")
+            for node in states
+            if not node.alive
+        ]
+        reasons += map(HealthReason, describe_broken_links(states))
+        if (conflict := self._find_conflict(states)) is not None:
+            reasons.append(HealthReason(conflict))
         skew = clock_skew(states, self._name)
         connected = self.joined and not self.draining and not reasons and abs(skew) <= MAX_CLOCK_SKEW
         if abs(skew) > MAX_HEALTHY_SKEW:
-            reason = f"this node's clock is {_format_skew(skew)}: check time synchronization"
-            reasons.append(reason)
-            codes[reason] = "clock"
+            text = f"this node's clock is {_format_skew(skew)}: check time synchronization"
+            reasons.append(HealthReason(text, "clock"))
         if not self.joined and not reasons:
-            reasons.append("this node has not joined the cluster yet")
+            reasons.append(HealthReason("this node has not joined the cluster yet"))
         if self.draining:
-            reasons.append("this node is shutting down: use another node")
-        peer_problems = find_peer_problems(states, self._name, self.kv.removed_nodes())
-        reasons += peer_problems
-        codes |= peer_problems
+            reasons.append(HealthReason("this node is shutting down: use another node"))
+        reasons += find_peer_problems(states, self._name, self.kv.removed_nodes())
         # This node's own heartbeat stops arriving when its replication fails.
         history = self.broker_status().history
         own_state = {"serving": self.is_ready(), "history_served": history.served if history else None}
         nodes = [
             node.model_copy(update=own_state) if node.name == self._name else node for node in node_statuses(states)
         ]
-        return HeartbeatStatus(nodes=nodes, reasons=reasons, reason_codes=codes, connected=connected)
+        return HeartbeatStatus(nodes=nodes, reasons=reasons, connected=connected)
 
     def _find_conflict(self, states: list[PeerState]) -> str | None:
         return find_name_conflict(states, self._name, self._instance) or find_settings_conflict(

@@ -1,7 +1,7 @@
 """A node's health and readiness, as pure functions of the status that its running components report."""
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from unibus._errors import RestoreCooldownError, StorageUnavailableError
@@ -10,8 +10,8 @@ from unibus.model.api.health import (
     BlobStatus,
     BrokerStatus,
     Health,
+    HealthReason,
     HeartbeatStatus,
-    ReasonCode,
     StoreStatus,
     TlsStatus,
 )
@@ -42,7 +42,7 @@ class HealthChecker:
         try:
             store = await state.store.status()
         except StorageUnavailableError as error:
-            store = StoreStatus(engine=state.options.store, reasons=[error.message])
+            store = StoreStatus(engine=state.options.store, reasons=[HealthReason(error.message)])
         return build_health(
             node=state.options.node_name,
             version=__version__,
@@ -55,14 +55,21 @@ class HealthChecker:
             tls=self._certificates.status(),
             ca_expiries=self._certificates.ca_expiries(),
             nodes=state.peers.status(),
-            route_error=self._certificates.route_error,
-            damage=state.damage.summary,
             closed=_error_message(state.cache.check_open) or _error_message(self._check_cooldown),
-            low_space=state.reserve.problem(),
+            node_reasons=list(self._check_node()),
             loopback_only=state.options.loopback_only,
             tls_optional=state.options.tls_optional,
             now=time.time(),
         )
+
+    def _check_node(self) -> Iterator[HealthReason]:
+        """Yield the problems that belong to none of the components' statuses."""
+        if route_error := self._certificates.route_error:
+            yield HealthReason(route_error, "certificate")
+        if damage := self._state.damage.summary:
+            yield HealthReason(damage, "data-damaged")
+        if low_space := self._state.reserve.problem():
+            yield HealthReason(low_space, "disk-low")
 
     def readiness_errors(self) -> list[str]:
         """Return the reasons why this node cannot serve clients, for `/readyz`."""
@@ -131,10 +138,8 @@ def build_health(
     tls: TlsStatus | None = None,
     ca_expiries: CaExpiries | None = None,
     nodes: HeartbeatStatus | None = None,
-    route_error: str = "",
-    damage: str | None = None,
     closed: str | None = None,
-    low_space: str | None = None,
+    node_reasons: Sequence[HealthReason] = (),
     loopback_only: bool = False,
     tls_optional: bool = False,
     now: float = 0.0,
@@ -149,31 +154,28 @@ def build_health(
     expiries = (tls.not_after if tls else None, broker.tls_not_after)
     expiry = min((expiry for expiry in expiries if expiry is not None), default=None)
     route_expiry = cluster.route_tls_not_after if cluster else None
-    reported = dict(_reported_problems(store, tls, nodes))
-    blob_warnings = _blob_quota_warnings(blobs) if blobs else []
-    problems: list[tuple[str | None, ReasonCode | None]] = [
-        *reported.items(),
-        (closed, None),
-        (route_error, "certificate"),
-        (damage, "data-damaged"),
-        (low_space, "disk-low"),
-        (_expiry_warning("certificate", expiry, now), "certificate"),
-        (_expiry_warning("route certificate", route_expiry, now), "certificate"),
-        (_expiry_warning("certificate's CA", ca_expiries.listener, now), "certificate"),
-        (_expiry_warning("route certificate's CA", ca_expiries.route, now), "certificate"),
-        (_expiry_warning("client CA", ca_expiries.client, now, "replace it, then restart the daemon"), "certificate"),
-        *_store_problems(store, broker, now),
-        *_broker_problems(broker),
-        *((warning, "blobs-nearly-full") for warning in blob_warnings),
-        (broker.data_loss, None),
-        *_with_codes(broker),
+    reasons = [
+        *store.reasons,
+        *(tls.reasons if tls else []),
+        *(nodes.reasons if nodes else []),
+        *([HealthReason(closed)] if closed else []),
+        *node_reasons,
+        *_check_expiry("certificate", expiry, now),
+        *_check_expiry("route certificate", route_expiry, now),
+        *_check_expiry("certificate's CA", ca_expiries.listener, now),
+        *_check_expiry("route certificate's CA", ca_expiries.route, now),
+        *_check_expiry("client CA", ca_expiries.client, now, "replace it, then restart the daemon"),
+        *_check_store(store, broker, now),
+        *_check_broker(broker),
+        *(_check_blob_quotas(blobs) if blobs else []),
+        *([HealthReason(broker.data_loss)] if broker.data_loss else []),
+        *broker.reasons,
     ]
-    reasons = [reason for reason, _ in problems if reason]
     impaired = store.reasons or closed or broker.write_error or any(replica.damaged for replica in broker.replicas)
     return Health(
         status="degraded" if reasons else "ok",
-        reasons=reasons,
-        reason_codes={reason: code for reason, code in problems if reason and code},
+        reasons=list(dict.fromkeys(reason.text for reason in reasons)),
+        reason_codes={reason.text: reason.code for reason in reasons if reason.code},
         in_sync=broker.ready and not impaired and (nodes is None or nodes.connected),
         node=node,
         version=version,
@@ -196,67 +198,50 @@ def build_health(
     )
 
 
-def _reported_problems(
-    store: StoreStatus, tls: TlsStatus | None, nodes: HeartbeatStatus | None
-) -> Iterator[tuple[str, ReasonCode | None]]:
-    yield from _with_codes(store)
-    if tls:
-        for reason in tls.reasons:
-            yield reason, "certificate"
-    if nodes:
-        yield from _with_codes(nodes)
-
-
-def _with_codes(status: StoreStatus | BrokerStatus | HeartbeatStatus) -> list[tuple[str, ReasonCode | None]]:
-    return [(reason, status.reason_codes.get(reason)) for reason in status.reasons]
-
-
 def _chain_expiry(leaf: float | None, ca: float | None) -> float | None:
     return leaf if leaf is None or ca is None else min(leaf, ca)
 
 
-def _expiry_warning(
+def _check_expiry(
     label: str, expiry: float | None, now: float, advice: str = "renew it, then send the daemon SIGHUP"
-) -> str | None:
-    if expiry is None or expiry - now >= EXPIRY_WARNING_SECONDS:
-        return None
-    state = "expires" if expiry > now else "has expired"
-    return f"the {label} {state} on {_format_time(expiry)}: {advice}"
+) -> Iterator[HealthReason]:
+    if expiry is not None and expiry - now < EXPIRY_WARNING_SECONDS:
+        state = "expires" if expiry > now else "has expired"
+        yield HealthReason(f"the {label} {state} on {_format_time(expiry)}: {advice}", "certificate")
 
 
-def _store_problems(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[tuple[str, ReasonCode]]:
+def _check_store(store: StoreStatus, broker: BrokerStatus, now: float) -> Iterator[HealthReason]:
     behind = (store.claims_pruned_until or now) - now
     if behind > MAX_CLOCK_ROLLBACK_SECONDS:
-        yield f"this node's clock went back by {behind:.0f} s: check time synchronization", "clock"
+        yield HealthReason(f"this node's clock went back by {behind:.0f} s: check time synchronization", "clock")
     # The KV store is as durable as the broker, which is unknown while the broker is down.
     if not store.durable and (broker.ready or store.engine != "kv"):
-        yield "the store may lose acknowledged writes on power failure", "not-durable"
+        yield HealthReason("the store may lose acknowledged writes on power failure", "not-durable")
 
 
-def _broker_problems(broker: BrokerStatus) -> Iterator[tuple[str, ReasonCode]]:
+def _check_broker(broker: BrokerStatus) -> Iterator[HealthReason]:
     if not broker.ready:
-        yield f"the broker is down: {broker.reason}", "broker-down"
+        yield HealthReason(f"the broker is down: {broker.reason}", "broker-down")
         return
     if not broker.durable:
         advice = "set sync_interval: always in nats-server's jetstream block"
-        yield f"the broker may lose acknowledged writes on power failure: {advice}", "not-durable"
+        yield HealthReason(f"the broker may lose acknowledged writes on power failure: {advice}", "not-durable")
     if broker.max_bytes and broker.stored_bytes and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO:
-        capacity = format_size(broker.max_bytes)
-        usage = format_size(broker.stored_bytes)
+        usage = f"{format_size(broker.stored_bytes)} of {format_size(broker.max_bytes)}"
         advice = "reduce room retention (see `unibus room list --all`)"
-        yield f"message storage is nearly full ({usage} of {capacity}): {advice}", "messages-nearly-full"
+        yield HealthReason(f"message storage is nearly full ({usage}): {advice}", "messages-nearly-full")
 
 
-def _blob_quota_warnings(blobs: BlobStatus) -> list[str]:
-    return [
-        f"{whose} blob quota is nearly full ({format_size(used)} of {format_size(quota)}): "
-        f"delete blobs (see `unibus room list --all`), set an age limit with `unibus room retention`, or raise {flag}"
-        for whose, used, quota, flag in (
-            ("the bus's", blobs.stored_bytes, blobs.max_bytes, "--blob-quota-total"),
-            ("a user's", blobs.largest_user_bytes, blobs.max_user_bytes, "--blob-quota-per-user"),
-        )
-        if used > quota * STORAGE_WARNING_RATIO
-    ]
+def _check_blob_quotas(blobs: BlobStatus) -> Iterator[HealthReason]:
+    for whose, used, quota, flag in (
+        ("the bus's", blobs.stored_bytes, blobs.max_bytes, "--blob-quota-total"),
+        ("a user's", blobs.largest_user_bytes, blobs.max_user_bytes, "--blob-quota-per-user"),
+    ):
+        if used > quota * STORAGE_WARNING_RATIO:
+            usage = f"{format_size(used)} of {format_size(quota)}"
+            advice = "delete blobs (see `unibus room list --all`), set an age limit with `unibus room retention`"
+            text = f"{whose} blob quota is nearly full ({usage}): {advice}, or raise {flag}"
+            yield HealthReason(text, "blobs-nearly-full")
 
 
 def _format_time(timestamp: float | None) -> str | None:

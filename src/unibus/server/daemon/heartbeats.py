@@ -12,7 +12,7 @@ from statistics import median
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
-from unibus.model.api.health import NodeStatus, ReasonCode
+from unibus.model.api.health import HealthReason, NodeStatus
 from unibus.model.numbering import MAX_NUMBER
 
 HEARTBEAT_TIMEOUT = 5.0
@@ -165,17 +165,18 @@ def _is_polling(node: PeerState) -> bool:
     return node.alive and heartbeat is not None and heartbeat.receiving_from is not None and not heartbeat.draining
 
 
-def find_peer_problems(states: Sequence[PeerState], own_name: str, removed: Collection[str]) -> dict[str, ReasonCode]:
-    """Return the reasons, with their codes, that concern one node but do not keep the cluster from being in sync."""
-    problems: dict[str, ReasonCode] = {}
+def find_peer_problems(states: Sequence[PeerState], own_name: str, removed: Collection[str]) -> list[HealthReason]:
+    """Return the problems that concern one node but do not keep the cluster from being in sync."""
+    problems = []
     for node in states:
         name = node.name
         if name in removed:
             advice = "it is removed again once all other nodes are healthy; if it keeps running then, switch it off"
-            problems[f"{name} was removed, but has returned: {advice}"] = "node-removed"
+            problems.append(HealthReason(f"{name} was removed, but has returned: {advice}", "node-removed"))
         if name != own_name and node.heartbeat is not None and node.heartbeat.data_loss:
             advice = f"run `unibus cluster posture`, and follow the advice of {name}"
-            problems[f"{name} reports that the cluster has lost acknowledged data: {advice}"] = "peer-data-loss"
+            text = f"{name} reports that the cluster has lost acknowledged data: {advice}"
+            problems.append(HealthReason(text, "peer-data-loss"))
     return problems
 
 

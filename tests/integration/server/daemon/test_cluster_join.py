@@ -68,7 +68,7 @@ async def open_tracker(
 def reason_codes(tracker: PeerTracker) -> list[str]:
     status = tracker.status()
     assert status is not None
-    return list(status.reason_codes.values())
+    return [reason.code for reason in status.reasons if reason.code]
 
 
 async def test_clock_skew_is_reevaluated_on_each_heartbeat(tmp_path: Path) -> None:

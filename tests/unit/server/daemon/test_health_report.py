@@ -4,7 +4,15 @@ from typing import Any
 
 import pytest
 
-from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import (
+    BlobStatus,
+    BrokerStatus,
+    Health,
+    HealthReason,
+    HeartbeatStatus,
+    StoreStatus,
+    TlsStatus,
+)
 from unibus.server.daemon.health_report import build_health, readiness_errors
 
 NOW = 1_800_000_000.0
@@ -32,7 +40,7 @@ def health_report(**overrides: Any) -> Health:
 @pytest.mark.parametrize(
     ("overrides", "expected"),
     [
-        ({"nodes": {"nodes": [], "reasons": ["node n3 was last seen 9 s ago"]}}, "node n3"),
+        ({"nodes": {"nodes": [], "reasons": [HealthReason("node n3 was last seen 9 s ago")]}}, "node n3"),
         ({"tls": {"version": "TLSv1.3", "not_after": NOW + 3 * 86400, "reasons": []}}, "the certificate expires on"),
         ({"broker": {**HEALTHY_BROKER, "stored_bytes": 95}}, "reduce room retention"),
         ({"store": {**STORE, "durable": False}}, "power failure"),
@@ -60,16 +68,18 @@ def test_degraded_node_is_still_ready(overrides: dict[str, Any], expected: str) 
         ({"broker": {**HEALTHY_BROKER, "ready": False, "reason": "a certificate is damaged"}}, "broker-down"),
         ({"broker": {**HEALTHY_BROKER, "stored_bytes": 95}}, "messages-nearly-full"),
         ({"broker": {**HEALTHY_BROKER, "durable": False}}, "not-durable"),
-        ({"broker": {**HEALTHY_BROKER, "reasons": ["a"], "reason_codes": {"a": "disk-low", "b": "clock"}}}, "disk-low"),
+        ({"broker": {**HEALTHY_BROKER, "reasons": [HealthReason("a", "disk-low")]}}, "disk-low"),
         ({"store": {**STORE, "durable": False}}, "not-durable"),
         ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock"),
-        ({"store": {**STORE, "reasons": ["a"], "reason_codes": {"a": "data-damaged"}}}, "data-damaged"),
-        ({"nodes": {"nodes": [], "reasons": ["a"], "reason_codes": {"a": "node-down"}}}, "node-down"),
+        ({"store": {**STORE, "reasons": [HealthReason("a", "data-damaged")]}}, "data-damaged"),
+        ({"nodes": {"nodes": [], "reasons": [HealthReason("a", "node-down")]}}, "node-down"),
         ({"tls": {"version": "TLSv1.3", "not_after": NOW}}, "certificate"),
-        ({"tls": {"version": "TLSv1.3", "not_after": None, "reasons": ["a"]}}, "certificate"),
-        ({"route_error": "a path that is not UTF-8: \udcff"}, "certificate"),
-        ({"damage": "a"}, "data-damaged"),
-        ({"low_space": "a"}, "disk-low"),
+        (
+            {"tls": {"version": "TLSv1.3", "not_after": None, "reasons": [HealthReason("a", "certificate")]}},
+            "certificate",
+        ),
+        ({"node_reasons": [HealthReason("a path that is not UTF-8: \udcff", "certificate")]}, "certificate"),
+        ({"node_reasons": [HealthReason("a", "disk-low"), HealthReason("a")]}, "disk-low"),
         ({"closed": "a"}, None),
     ],
 )

@@ -73,18 +73,18 @@ def test_node_that_starts_or_stops_has_no_broken_link(sender):
 
 def test_loss_is_reported_by_the_peers_even_while_its_node_is_down() -> None:
     states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(data_loss=True), 900.0))
-    ((reason, code),) = find_peer_problems(states, "a", removed=()).items()
-    assert (reason.partition(":")[0], code) == (
+    (reason,) = find_peer_problems(states, "a", removed=())
+    assert (reason.text.partition(":")[0], reason.code) == (
         "b reports that the cluster has lost acknowledged data",
         "peer-data-loss",
     )
-    assert find_peer_problems(states, "b", removed=()) == {}
+    assert find_peer_problems(states, "b", removed=()) == []
 
 
 def test_removed_name_is_reported_only_while_it_has_a_heartbeat() -> None:
     states = peer_states(("a", heartbeat(), 1000.0), ("b", heartbeat(), 900.0))
-    assert find_peer_problems(states, "a", removed={"c"}) == {}
-    assert list(find_peer_problems(states, "a", removed={"b"}).values()) == ["node-removed"]
+    assert find_peer_problems(states, "a", removed={"c"}) == []
+    assert [reason.code for reason in find_peer_problems(states, "a", removed={"b"})] == ["node-removed"]
 
 
 def test_name_conflict_is_detected() -> None:

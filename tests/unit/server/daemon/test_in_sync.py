@@ -2,7 +2,15 @@
 
 from typing import Any
 
-from unibus.model.api.health import BlobStatus, BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.api.health import (
+    BlobStatus,
+    BrokerStatus,
+    Health,
+    HealthReason,
+    HeartbeatStatus,
+    StoreStatus,
+    TlsStatus,
+)
 from unibus.server.daemon.health_report import build_health
 
 STORE, BROKER = StoreStatus(durable=True), BrokerStatus(ready=True, durable=True)
@@ -22,7 +30,7 @@ def test_warnings_leave_a_node_in_sync() -> None:
 
 
 def test_replication_problems_do_not() -> None:
-    assert not report(store=StoreStatus(reasons=["offline or lagging replicas: n2"])).in_sync
+    assert not report(store=StoreStatus(reasons=[HealthReason("offline or lagging replicas: n2")])).in_sync
     assert not report(broker=BrokerStatus(ready=False)).in_sync
     assert not report(broker=BrokerStatus(ready=True, write_error=True)).in_sync
     assert not report(nodes=HeartbeatStatus(nodes=[], connected=False)).in_sync

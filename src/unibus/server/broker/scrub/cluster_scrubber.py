@@ -11,7 +11,7 @@ from typing import override
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import wait_first
-from unibus.model.api.health import HistoryStatus
+from unibus.model.api.health import HealthReason, HistoryStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
@@ -53,7 +53,7 @@ class ClusterScrubber(Scrubber):
 
     @property
     @override
-    def problems(self) -> list[str]:
+    def problems(self) -> list[HealthReason]:
         return [*super().problems, *self._history.problems]
 
     @override

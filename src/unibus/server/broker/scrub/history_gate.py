@@ -12,7 +12,7 @@ import time
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
-from unibus.model.api.health import HistoryStatus
+from unibus.model.api.health import HealthReason, HistoryStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.indexes.keeper import IndexKeeper
 from unibus.server.broker.process import binary
@@ -82,11 +82,12 @@ class HistoryGate:
         return self.verifying or self._copying or loading or HistoryStatus()
 
     @property
-    def problems(self) -> list[str]:
+    def problems(self) -> list[HealthReason]:
         """Reasons for `/healthz` to report this node as degraded."""
         if self._is_withheld:
-            return [str(self._reports.local.replicas[STREAM])]
-        return [UNCONFIRMED] if self._reports.local.unconfirmed else []
+            replica = self._reports.local.replicas[STREAM]
+            return [HealthReason(str(replica), "data-damaged" if replica.damaged else None)]
+        return [HealthReason(UNCONFIRMED, "history-unconfirmed")] if self._reports.local.unconfirmed else []
 
     @property
     def is_large(self) -> bool:

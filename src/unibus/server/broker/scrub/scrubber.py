@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 
 from unibus._errors import BrokerUnavailableError
+from unibus.model.api.health import HealthReason
 from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
@@ -66,19 +67,18 @@ class Scrubber:
         self.records_damaged = False
 
     @property
-    def problems(self) -> list[str]:
+    def problems(self) -> list[HealthReason]:
         """Reasons for `/healthz` to report this node as degraded."""
-        problems = [str(status) for status in self._reports.replicas if status.damaged]
-        problems += [
-            f"a crash could lose new {CONTENTS[name]}, which cannot be kept apart from the damage ({error}): "
-            "free space, or restore a backup"
-            for name, error in self._padding_errors.items()
-        ]
+        problems = [HealthReason(str(status), "data-damaged") for status in self._reports.replicas if status.damaged]
+        for name, error in self._padding_errors.items():
+            risk = f"a crash could lose new {CONTENTS[name]}, which cannot be kept apart from the damage ({error})"
+            problems.append(HealthReason(f"{risk}: free space, or restore a backup"))
         if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
-            problems += [
-                f"cannot check the {CONTENTS[name]} for damage: {error}" for name, error in self._scrub_errors.items()
-            ]
-        return [*problems, self._rebuild_error] if self._rebuild_error else problems
+            for name, error in self._scrub_errors.items():
+                problems.append(HealthReason(f"cannot check the {CONTENTS[name]} for damage: {error}"))
+        if self._rebuild_error:
+            problems.append(HealthReason(self._rebuild_error))
+        return problems
 
     async def run(self) -> None:
         """Scrub until cancelled."""

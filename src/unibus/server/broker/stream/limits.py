@@ -14,6 +14,7 @@ from pydantic import BaseModel
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
+from unibus.model.api.health import HealthReason
 from unibus.model.sizes import format_size
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.rooms_stream import is_unfinished_import
@@ -103,13 +104,13 @@ class StreamLimits:
         return self.current is not None and self.used.blobs >= self.current.blobs
 
     @property
-    def problems(self) -> list[str]:
+    def problems(self) -> list[HealthReason]:
         """The reasons for degraded health."""
         if self.current is None or self.used.blobs <= self.current.blobs * _WARNING_RATIO:
             return []
         usage = f"{format_size(self.used.blobs)} of {format_size(self.current.blobs)}"
         advice = "delete blobs (see `unibus room list --all`), or raise --nats-max-store or --nats-blob-percent"
-        return [f"{BLOBS_NEARLY_FULL} ({usage}): {advice}"]
+        return [HealthReason(f"{BLOBS_NEARLY_FULL} ({usage}): {advice}", "blobs-nearly-full")]
 
     async def run(self, wait_active: Callable[[float], Awaitable[None]]) -> None:
         """Poll until cancelled. `wait_active` waits up to a number of seconds while the cluster is idle."""

@@ -20,7 +20,7 @@ from unibus._util.addresses import connect_host
 from unibus._util.tls import create_server_context, switch_context
 from unibus.crypto.certificates import create_self_signed, find_issuer_expiry, list_ca_expiries, load_ca_bundle
 from unibus.errors import InvalidInputError
-from unibus.model.api.health import TlsStatus
+from unibus.model.api.health import HealthReason, TlsStatus
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.tls.files import (
     TlsFiles,
@@ -108,7 +108,8 @@ class ListenerCertificates:
     def status(self) -> TlsStatus:
         """Return the negotiated TLS version, the expiry time and any reload error."""
         version, expires = self._probe_result or (None, None)
-        return TlsStatus(version=version, not_after=expires, reasons=[self._reload_error] if self._reload_error else [])
+        reasons = [HealthReason(self._reload_error, "certificate")] if self._reload_error else []
+        return TlsStatus(version=version, not_after=expires, reasons=reasons)
 
     def find_client_ca_expiry(self) -> float | None:
         """Return the Unix time at which the next client CA expires, or at which the last one did.

@@ -17,7 +17,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import StorageUnavailableError
 from unibus._util.tasks import retrieve_exception
-from unibus.model.api.health import ReasonCode, StoreStatus
+from unibus.model.api.health import HealthReason, StoreStatus
 from unibus.server.store.interface import Append, Entry, IndexTotal, LogCounts
 from unibus.server.store.kv.entry import node_key, removed_key
 from unibus.server.store.kv.follower import AppliedEntry
@@ -268,23 +268,23 @@ def build_status(
         durable: Whether nats-server syncs before acknowledging.
         moving: Whether replicas are still being added or removed.
     """
-    reasons = [stale_reason] if stale_reason else []
-    codes: dict[str, ReasonCode] = {REPLICA_DAMAGED: "data-damaged"} if stale_reason == REPLICA_DAMAGED else {}
+    reasons = []
+    if stale_reason:
+        reasons.append(HealthReason(stale_reason, "data-damaged" if stale_reason == REPLICA_DAMAGED else None))
     if info is None:
-        reasons += [] if stale_reason else ["the cluster's record bucket is not responding"]
-        return StoreStatus(engine="kv", durable=durable, quorum=False, reasons=reasons, reason_codes=codes)
+        reasons += [] if stale_reason else [HealthReason("the cluster's record bucket is not responding")]
+        return StoreStatus(engine="kv", durable=durable, quorum=False, reasons=reasons)
     replicas = info.config.num_replicas or 1
     cluster = info.cluster or ClusterInfo()
     peers = cluster.replicas or []
     current = len([peer for peer in peers if peer.current and not peer.offline]) + 1
     behind = sorted(str(peer.name) for peer in peers if _is_unhealthy(peer))
     if behind:
-        reasons.append(f"offline or lagging replicas: {', '.join(behind)}")
-        codes[reasons[-1]] = "replica-missing"
+        reasons.append(HealthReason(f"offline or lagging replicas: {', '.join(behind)}", "replica-missing"))
     node_count = len(peers) + 1
     if node_count < replicas and stale_reason is None:
-        reasons.append(f"records need {replicas} replicas but only {node_count} nodes store them: add a node")
-        codes[reasons[-1]] = "replica-missing"
+        text = f"records need {replicas} replicas but only {node_count} nodes store them: add a node"
+        reasons.append(HealthReason(text, "replica-missing"))
     return StoreStatus(
         engine="kv",
         durable=durable,
@@ -296,7 +296,6 @@ def build_status(
         lag=max(0, info.state.last_seq - applied),
         ha=min(replicas, node_count) >= MIN_HA_REPLICAS and not moving,
         reasons=reasons,
-        reason_codes=codes,
     )
 
 

@@ -16,7 +16,7 @@ import aiosqlite
 
 from unibus._errors import BackupInvalidError, StartupError, StorageUnavailableError, describe_os_error
 from unibus.errors import InvalidInputError
-from unibus.model.api.health import StoreStatus
+from unibus.model.api.health import HealthReason, StoreStatus
 from unibus.server.store.interface import INVALID_UNICODE, PAGE_BYTES, Append, Entry, IndexTotal, LogCounts
 from unibus.server.store.sqlite.commit import WATERMARK_NAME
 from unibus.server.store.sqlite.errors import CLOSED, SqliteHealth, primary_code, translate_error
@@ -211,8 +211,7 @@ class SqliteStore:
             journal_mode, synchronous = await self._writer.execute(_read_pragmas)
         except sqlite3.Error as error:
             raise self._health.record_error(error, writing=False) from error
-        status = build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
-        return status.model_copy(update={"reason_codes": self._health.reason_codes})
+        return build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
 
     async def close(self) -> None:
         if self._closing is None:
@@ -270,7 +269,7 @@ def _read_pragmas(db: sqlite3.Connection) -> tuple[str, int]:
 
 
 def build_status(
-    journal_mode: str, synchronous: int, reasons: Sequence[str], *, pruned_until: int | None = None
+    journal_mode: str, synchronous: int, reasons: Sequence[HealthReason], *, pruned_until: int | None = None
 ) -> StoreStatus:
     """Build the store's status from SQLite's `journal_mode` and `synchronous` pragmas.
 

@@ -6,7 +6,7 @@ The messages may reach clients, so they must never include a path, statement or 
 import sqlite3
 
 from unibus._errors import StorageUnavailableError
-from unibus.model.api.health import ReasonCode
+from unibus.model.api.health import HealthReason
 
 CLOSED = "the store is closed: the daemon is stopping, try again when it is back"
 
@@ -66,11 +66,11 @@ class SqliteHealth:
         return self._write_error is not None
 
     @property
-    def reasons(self) -> list[str]:
+    def reasons(self) -> list[HealthReason]:
         """The known problems; empty if healthy."""
-        return [reason for reason in (self._damage, self._write_error) if reason]
-
-    @property
-    def reason_codes(self) -> dict[str, ReasonCode]:
-        """The codes of `reasons`. A write error has no code."""
-        return {self._damage: "data-damaged"} if self._damage else {}
+        reasons = []
+        if self._damage:
+            reasons.append(HealthReason(self._damage, "data-damaged"))
+        if self._write_error:
+            reasons.append(HealthReason(self._write_error))
+        return reasons

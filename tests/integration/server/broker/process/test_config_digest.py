@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.support.broker.harness import BrokerHarness, Member
 from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
+from unibus.model.api.health import HealthReason
 from unibus.server.broker.broker import CONFIG_MISMATCH
 from unibus.server.broker.process.config import MEMBER_ACCOUNT
 
@@ -21,4 +22,4 @@ async def test_modified_config_is_reported(harness: BrokerHarness, tmp_path: Pat
     (pid,) = nats_server_pids(tmp_path)
     os.kill(pid, signal.SIGHUP)
     await eventually(lambda: harness.broker.status().auth == "unknown")
-    assert harness.broker.status().reasons == [CONFIG_MISMATCH]
+    assert harness.broker.status().reasons == [HealthReason(CONFIG_MISMATCH)]

@@ -21,6 +21,7 @@ from tests.support.broker.harness import (
 from tests.support.polling import eventually
 from unibus._machine.disk_reserve import LOW_SPACE_BYTES, low_space_threshold
 from unibus.errors import UnibusError
+from unibus.model.api.health import HealthReason
 from unibus.model.subjects import room_signals
 from unibus.server.broker.context import BrokerHooks
 from unibus.server.broker.ingest.quota import (
@@ -120,8 +121,7 @@ async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
         await store(harness, bob, OTHER_ROOM, 19 * MIB // 2)
         await store(harness, harness.member(OTHER_ROOM), OTHER_ROOM, 19 * MIB // 2)
         await harness.log.wait_for("limit exceeded", user=mallory.user, code="quota-exceeded")
-        assert harness.broker.status().reasons == [QUOTA_EXCEEDED]
-        assert harness.broker.status().reason_codes[QUOTA_EXCEEDED] == "disk-low"
+        assert harness.broker.status().reasons == [HealthReason(QUOTA_EXCEEDED, "disk-low")]
         await assert_over_quota(harness, mallory)
         async with harness.connect(bob) as bob_conn:
             assert "seq" in await bob_conn.publish()

@@ -52,7 +52,7 @@ async def fill(path: Path) -> None:
     try:
         await store.append(large)
     except StorageUnavailableError as error:
-        report(tight=error.message, reasons=(await store.status()).reasons)
+        report(tight=error.message, reasons=[reason.text for reason in (await store.status()).reasons])
 
     # Small writes fit, but the large one in the same batch does not.
     resource.setrlimit(resource.RLIMIT_FSIZE, (wal.stat().st_size + 512 * 1024, hard))
@@ -70,10 +70,13 @@ async def fill(path: Path) -> None:
             await attempt
         except StorageUnavailableError as error:
             report(full=error.message)
-    report(reasons=(await store.status()).reasons, readable=len(await store.entries("log", 0, 10)))
+    report(
+        reasons=[reason.text for reason in (await store.status()).reasons],
+        readable=len(await store.entries("log", 0, 10)),
+    )
 
     resource.setrlimit(resource.RLIMIT_FSIZE, (hard, hard))
-    report(reasons=(await store.status()).reasons)
+    report(reasons=[reason.text for reason in (await store.status()).reasons])
     await store.append(Append("log", 2, b"after"))
     report(claimed=await store.claim("full", 100))
     await store.close()

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from nats.js.api import StreamInfo
 
-from unibus.model.api.health import StoreStatus
+from unibus.model.api.health import HealthReason, StoreStatus
 from unibus.server.store.kv.engine import build_status
 
 
@@ -44,9 +44,8 @@ def test_unhealthy_replicas_are_listed() -> None:
     offline = {"name": "n1", "current": True, "offline": True}
     status = build_status(info(5, silent, lagging, offline, {"name": "n4", "current": True}), None, 20, durable=True)
     assert (status.current_replicas, status.quorum) == (2, True)
-    assert status.reasons == ["offline or lagging replicas: n1, n2, n3"]
+    assert status.reasons == [HealthReason("offline or lagging replicas: n1, n2, n3", "replica-missing")]
     assert status.behind == ["n1", "n2", "n3"]
-    assert status.reason_codes == {status.reasons[0]: "replica-missing"}
 
 
 def test_replica_that_a_new_leader_has_never_seen_is_listed() -> None:
@@ -64,12 +63,16 @@ def test_small_lag_is_healthy() -> None:
 def test_too_few_nodes_are_not_ha() -> None:
     status = build_status(info(3, {"name": "n1", "current": True}), None, 20, durable=True)
     assert status.ha is False
-    assert status.reasons == ["records need 3 replicas but only 2 nodes store them: add a node"]
+    assert status.reasons == [
+        HealthReason("records need 3 replicas but only 2 nodes store them: add a node", "replica-missing")
+    ]
 
 
 def test_no_quorum_without_info_or_lease() -> None:
-    assert build_status(None, None, 20, durable=True).reasons == ["the cluster's record bucket is not responding"]
+    assert build_status(None, None, 20, durable=True).reasons == [
+        HealthReason("the cluster's record bucket is not responding")
+    ]
     for stream_info in (None, info(3)):
         status = build_status(stream_info, "no proof", 20, durable=True)
         assert status.quorum is False
-        assert status.reasons == ["no proof"]
+        assert status.reasons == [HealthReason("no proof")]

@@ -107,6 +107,6 @@ async def test_damaged_file_is_reported(tmp_path: Path) -> None:
             await store.append(Append("log", 101, b"v"))
         status = await store.status()
         assert "damaged" in str(status.reasons)
-        assert status.reason_codes == {status.reasons[0]: "data-damaged"}
+        assert [reason.code for reason in status.reasons] == ["data-damaged"]
     finally:
         await store.close()

@@ -17,7 +17,7 @@ from unibus.ops.systemd.host import UnitState
 from unibus.ops.systemd.installation import Installation
 from unibus.ops.systemd.manager import ServiceManager
 from unibus.ops.systemd.settings import configure, find_missing_network_variables, read_setting
-from unibus.ops.systemd.units import ROOT, Service, backup_script, check_path, render_sandbox, render_units
+from unibus.ops.systemd.units import HARDENING, ROOT, Service, backup_script, check_path, render_sandbox, render_units
 
 SETTINGS = Path("membershipd.env")
 
@@ -81,18 +81,27 @@ def test_limits_are_not_added_beside_unknown_server_options(text: str) -> None:
     assert len(caddy.plan_imports(text, Path("site"), has_limits=True)) == 1
 
 
+def test_the_node_has_the_hardening_of_the_other_services() -> None:
+    """The previous release's installer finds these settings by their comment, when it upgrades to this release."""
+    unit = (Path(__file__).parents[3] / "deploy/unibus-membershipd.service").read_text()
+    block = unit.partition("\n# Hardening")[2].partition("\n\n")[0].splitlines()[1:]
+    assert tuple(line for line in block if not line.startswith("#")) == HARDENING
+    assert set(HARDENING) <= set(render_units(Service("ui", "ui", "default"), "")["unibus-ui.service"].splitlines())
+
+
 @pytest.mark.parametrize(
-    ("status", "healthy", "serving"),
+    ("status", "errno", "healthy", "serving"),
     [
-        ("http a, nats b", True, True),
-        ("http a, nats b; the disk is nearly full", False, True),
-        ("http a, nats b; starting", False, False),
-        ("http a, nats b; the broker is down: exited", False, False),
-        ("", False, False),
+        ("http a, nats b", "0", True, True),
+        ("http a, nats b; the disk is nearly full", "0", False, True),
+        ("http a, nats b; the broker is slow", "0", False, True),
+        ("http a, nats b; starting", "11", False, False),
+        ("http a, nats b; nats-server has exited", "11", False, False),
+        ("", "0", False, False),
     ],
 )
-def test_readiness(status: str, healthy: bool, serving: bool) -> None:
-    state = UnitState("active", status)
+def test_readiness(status: str, errno: str, healthy: bool, serving: bool) -> None:
+    state = UnitState("active", status, errno=errno)
     assert (state.is_ready(degraded=False), state.is_ready(degraded=True)) == (healthy, serving)
 
 

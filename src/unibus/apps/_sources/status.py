@@ -4,6 +4,7 @@ Only the gateway writes the file. It has times and positions, but no content. Al
 """
 
 from pathlib import Path
+from typing import Literal
 
 from pydantic import BaseModel
 
@@ -14,6 +15,9 @@ from unibus.apps._sources.tokens import Budget, Token
 _FORMAT = FileFormat(
     "gateway status file", "the sources' last messages and the server's last outage are forgotten", is_disposable=True
 )
+
+GatewayReason = Literal["bus-unreachable", "revoked", "room-lost", "storage-full", "quota-exceeded", "other"]
+"""The code of a problem that makes the gateway unhealthy."""
 
 
 class LastMessage(BaseModel, frozen=True, extra="allow"):

@@ -5,14 +5,15 @@ import logging
 import re
 import time
 from contextlib import suppress
+from typing import get_args
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from unibus import Room
 from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.text import sanitize
-from unibus.apps._sources.status import StatusFile
+from unibus.apps._sources.status import GatewayReason, StatusFile
 from unibus.apps._sources.tokens import PING_PREFIX, TOKEN_PREFIX, TokenStore
 from unibus.apps.gateway.access import find_token, read_secret
 from unibus.apps.gateway.bus import Bus
@@ -31,7 +32,6 @@ CHECK_INTERVAL = 5.0  # seconds
 # Refusals that are logged, for each token and status.
 LOG_RATE = 1 / 60  # per second
 LOG_BURST = 5
-_REASONS = ("bus-unreachable", "revoked", "room-lost", "storage-full", "quota-exceeded", "other")
 _log = logging.getLogger(__name__)
 
 
@@ -43,7 +43,7 @@ class HealthMonitor:
         self._tokens = tokens
         self._status = status
         self._server_origin = server_origin  # of the whole server that this process is part of
-        self._problems: dict[str, str] = {}  # by reason
+        self._problems: dict[GatewayReason, str] = {}
         self._lost_rooms: dict[str, str] = {}  # what is wrong, by room id
         self._checked = asyncio.Event()
         self._own_check = OwnCheck(bus)
@@ -102,7 +102,7 @@ class HealthMonitor:
                 await self._own_check.ping_if_due()
             await asyncio.sleep(CHECK_INTERVAL)
 
-    async def _check(self) -> dict[str, str]:
+    async def _check(self) -> dict[GatewayReason, str]:
         try:
             if self._server_origin:  # this sends nothing, unless the mark is new or a restore has lost it
                 client = await self._bus.client()
@@ -116,7 +116,7 @@ class HealthMonitor:
                 )
             }
         except Exception as error:  # noqa: BLE001 - a stale result would hide the failure
-            reason = "bus-unreachable" if isinstance(error, UnavailableError) else "other"
+            reason: GatewayReason = "bus-unreachable" if isinstance(error, UnavailableError) else "other"
             return {reason: error.message if isinstance(error, UnibusError) else repr(error)}
         return {"room-lost": "; ".join(self._lost_rooms.values())} if self._lost_rooms else {}
 
@@ -160,16 +160,20 @@ class HealthMonitor:
         if self._status.load().lost_rooms != lost_rooms:
             await asyncio.to_thread(write)
 
-    async def _report_health(self, _request: web.Request) -> web.Response:
+    async def _report_health(self, request: web.Request) -> web.Response:
         await self._checked.wait()
-        status = 503 if self._problems else 200
-        return web.json_response({"healthy": not self._problems}, status=status)
+        if not self._problems:
+            return web.json_response({"healthy": True})
+        report: dict[str, object] = {"healthy": False}
+        if hdrs.X_FORWARDED_FOR not in request.headers:  # a proxy publishes this route, but not the metrics
+            report["reason_codes"] = list(self._problems)
+        return web.json_response(report, status=503)
 
     async def _report_metrics(self, _request: web.Request) -> web.Response:
         await self._checked.wait()
         name = "unibus_gateway_unhealthy"
         lines = [f"# HELP {name} Whether /v1/health fails for this reason.", f"# TYPE {name} gauge"]
-        lines += [f'{name}{{reason="{reason}"}} {int(reason in self._problems)}' for reason in _REASONS]
+        lines += [f'{name}{{reason="{reason}"}} {int(reason in self._problems)}' for reason in get_args(GatewayReason)]
         name = "unibus_gateway_refused_requests_total"
         lines += [f"# HELP {name} Requests that got an error.", f"# TYPE {name} counter"]
         lines += [f'{name}{{token="{kind}"}} {count}' for kind, count in self._refused.items()]
@@ -187,7 +191,7 @@ def _describe_lost_access(name: str, *, is_archived: bool) -> str:
     return f"the gateway can no longer serve its tokens in {name}: {advice} revoke those tokens"
 
 
-def _describe_lack_of_space(error: UnibusError | None) -> dict[str, str]:
+def _describe_lack_of_space(error: UnibusError | None) -> dict[GatewayReason, str]:
     """Return the problem, by reason, if the gateway's own ping found no space. The other checks only read."""
     if isinstance(error, QuotaExceededError):
         return {"quota-exceeded": error.message}

@@ -42,6 +42,7 @@ class UnitState:
     pid: str = "0"
     restarts: str = "0"
     started_at: str = "0"
+    errno: str = "0"
 
     def is_failing(self) -> bool:
         """Return whether the unit has failed, or has only just been restarted after a crash."""
@@ -58,8 +59,8 @@ class UnitState:
 
     def is_ready(self, *, degraded: bool) -> bool:
         """Return whether a node is healthy. If `degraded` is set, it is enough that the node serves clients."""
-        blocking = [text for text in self.problems if not degraded or text.startswith(("starting", "the broker is"))]
-        return self.state == "active" and self.status.startswith("http") and not blocking
+        is_serving = self.state == "active" and bool(self.status) and self.errno == "0"
+        return is_serving and (degraded or not self.problems)
 
 
 def run(
@@ -124,6 +125,7 @@ def show(unit: str) -> UnitState:
         "MainPID",
         "NRestarts",
         "ActiveEnterTimestampMonotonic",
+        "StatusErrno",
     )
     values = dict(re.findall(r"(?m)^(\w+)=(.*)", systemctl("show", f"--property={','.join(names)}", unit)))
     return UnitState(*(values.get(name, "") for name in names))

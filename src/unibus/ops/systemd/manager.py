@@ -401,6 +401,9 @@ class ServiceManager(Installation):
             self.report(f"converted {path} to UTF-8")
         return settings.read(path)
 
+    def _describe_sandbox(self, node: Service) -> str:
+        return f"; the sandbox hides your files, except those in {self.data_dir}" if node.sandbox else ""
+
     def _start(self, service: Service, *, degraded: bool) -> str:
         """Restart a service and wait until it works. Return an error message if it does not, and otherwise ""."""
         unit = service.enabled_unit
@@ -416,12 +419,7 @@ class ServiceManager(Installation):
             host.wait(lambda: has_exited() or host.show(unit).is_ready(degraded=degraded), _READY_TIMEOUT)
             if (state := host.show(unit)).is_ready(degraded=degraded) and not has_exited():
                 return ""
-            hidden = service.sandbox and "no such file" in state.status
-            advice = (
-                f"; the sandbox hides your files, except those in {self.data_dir}"
-                if hidden
-                else f"; settings are in {self.settings_path(service)}"
-            )
+            advice = f"; settings are in {self.settings_path(service)}{self._describe_sandbox(service)}"
             return self._report_failure(service, invocation, f"is not ready: {state.status or state.result}{advice}")
         if service.kind == "server":
             if ServerLayout.load().has_live_bus():

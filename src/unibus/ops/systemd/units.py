@@ -29,6 +29,22 @@ BACKUP_STAMP = ".last-success"
 """A file in the backup directory that each successful backup touches. Unlike systemd's result, it survives a reboot."""
 WATCHDOG = ("NotifyAccess=main", "Environment=WATCHDOG_USEC=60000000")
 """Unit settings that let the program enable systemd's watchdog, which then does not limit the time to start."""
+HARDENING = (
+    "UMask=0077",
+    "NoNewPrivileges=yes",
+    "KeyringMode=private",
+    "LockPersonality=yes",
+    "MemoryDenyWriteExecute=yes",
+    "RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK",
+    "RestrictNamespaces=yes",
+    "RestrictRealtime=yes",
+    "RestrictSUIDSGID=yes",
+    "SystemCallArchitectures=native",
+    "SystemCallFilter=@system-service",
+    "SystemCallFilter=~@resources @privileged",
+    "SystemCallErrorNumber=EPERM",
+)
+"""Unit settings that restrict every service except a bot. The node's unit file has the same settings."""
 _BIN = f"%h/{ROOT}/current/bin"
 _RUN_IN_DIRECTORY = """/bin/sh -c 'cd -- "$$0" && exec "$$@"'"""
 """Starts a bot. systemd refuses some characters in a program's path or a working directory, but none in an argument.
@@ -175,10 +191,9 @@ class Service:
 
 
 def render_units(service: Service, node_unit: str) -> dict[str, str]:
-    """Return a service's unit files, by name. Other services copy their hardening options from `node_unit`."""
+    """Return a service's unit files, by name. `node_unit` is the text of the node's unit file."""
     if service.kind == "node":
         return {NODE_UNIT: node_unit}
-    hardening = node_unit.partition("\n# Hardening")[2].partition("\n\n")[0].splitlines()[1:]
     kind = KINDS[service.kind]
     directory = "" if service.kind == "bot" else service.directory
     lines = [
@@ -195,7 +210,7 @@ def render_units(service: Service, node_unit: str) -> dict[str, str]:
         "LimitCORE=0",  # a core dump would contain keys
         "LimitNOFILE=65536",
         *kind.settings,
-        *(hardening if kind.command else ()),  # a bot may need sudo or a JIT compiler
+        *(HARDENING if kind.command else ()),  # a bot may need sudo or a JIT compiler
     ]
     if service.kind == "backup":
         return {service.unit: "\n".join([*lines, ""]), service.enabled_unit: _TIMER}

@@ -1,6 +1,7 @@
 """The `unibus-membershipd` entry point: parses flags, runs a node and handles signals."""
 
 import asyncio
+import errno
 import os
 import resource
 import shutil
@@ -152,7 +153,7 @@ async def _serve(options: Options, reload_requested: asyncio.Event, notifier: Sy
         )
         notifier.notify(READY="1")
         status = _StatusReporter(node, notifier)
-        watchdog = notifier.run_watchdog(node.broker.status, status.format, time.monotonic)
+        watchdog = notifier.run_watchdog(node.broker.status, status.describe, time.monotonic)
         if notifier.is_enabled:
             node.tasks.spawn(status.run(), "status line", endless=True)
         if options.tls_auto:
@@ -205,22 +206,32 @@ class _StatusReporter:
         http = host_port(options.http_host, node.http_port)
         nats = host_port(options.nats_host, node.broker.client_port)
         self._addresses = f"{'https' if options.tls else 'http'} {http}, nats {nats}"
-        self._problems = ["starting"]
+        self._problems: list[str] | None = None
 
-    def format(self, broker: BrokerStatus) -> str:
-        return status_line(self._addresses, broker, self._problems)
+    def describe(self, broker: BrokerStatus) -> dict[str, str]:
+        return describe_status(self._addresses, broker, self._problems)
 
     async def run(self) -> None:
         while True:
             self._problems = (await self._node.health.report()).reasons
-            self._notifier.notify(STATUS=self.format(self._node.broker.status()))
+            self._notifier.notify(**self.describe(self._node.broker.status()))
             await asyncio.sleep(_DEGRADED_INTERVAL if self._problems else _HEALTHY_INTERVAL)
 
 
-def status_line(addresses: str, broker: BrokerStatus, problems: Sequence[str] = ()) -> str:
-    """Return the status line for the service manager. The installer expects a semicolon before each problem."""
-    problems = problems if broker.ready else [f"the broker is down: {broker.reason}"]
-    return "; ".join([f"{addresses}, bus-auth {broker.auth}", *problems])
+def describe_status(addresses: str, broker: BrokerStatus, problems: Sequence[str] | None) -> dict[str, str]:
+    """Return the fields for the service manager. `problems` is None until the first health report.
+
+    The installer expects a semicolon before each problem, and a nonzero `ERRNO` while the node cannot serve clients.
+    """
+    is_serving = broker.ready and problems is not None
+    if not broker.ready:
+        problems = [f"the broker is down: {broker.reason}"]
+    elif problems is None:
+        problems = ["starting"]
+    return {
+        "STATUS": "; ".join([f"{addresses}, bus-auth {broker.auth}", *problems]),
+        "ERRNO": str(0 if is_serving else errno.EAGAIN),
+    }
 
 
 def banner(options: Options, http_port: int, nats_port: int, *, initialized: bool, program: str) -> list[str]:

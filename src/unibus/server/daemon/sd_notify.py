@@ -50,7 +50,7 @@ class SystemdNotifier:
     async def run_watchdog(
         self,
         get_status: Callable[[], BrokerStatus],
-        format_status: Callable[[BrokerStatus], str],
+        describe_status: Callable[[BrokerStatus], Mapping[str, str]],
         clock: Callable[[], float],
     ) -> None:
         """Report the broker's status periodically, and ping the watchdog while the supervisor makes progress.
@@ -63,5 +63,5 @@ class SystemdNotifier:
             broker = get_status()
             now = clock()
             liveness = liveness.update(broker, now)
-            self.notify(STATUS=format_status(broker), **({"WATCHDOG": "1"} if liveness.is_alive(now) else {}))
+            self.notify(**describe_status(broker), **({"WATCHDOG": "1"} if liveness.is_alive(now) else {}))
             await asyncio.sleep(self.interval or _STATUS_INTERVAL)

@@ -109,8 +109,10 @@ async def test_health_gives_the_reason(
             metrics = await (await http.get("/metrics")).text()
             assert "private" not in metrics
             if [line for line in metrics.splitlines() if line.endswith(" 1")] == expected and actual == (
-                (503, {"healthy": False}) if reason else (200, {"healthy": True})
+                (503, {"healthy": False, "reason_codes": [reason]}) if reason else (200, {"healthy": True})
             ):
+                forwarded = await http.get("/v1/health", headers={"X-Forwarded-For": "192.0.2.1"})
+                assert (await forwarded.json()).keys() == {"healthy"}
                 return
             await asyncio.sleep(0.05)
 

@@ -15,7 +15,7 @@ from tests.support.nats_server import write_fake_server, write_server_wrapper
 from tests.support.processes import TIMEOUT, kill_nats_server, nats_server_pids
 from unibus._machine.sd_notify import encode_message, socket_address, watchdog_interval
 from unibus.model.api.health import BrokerStatus
-from unibus.server.daemon.main import status_line
+from unibus.server.daemon.main import describe_status
 from unibus.server.daemon.sd_notify import (
     STALL_TIMEOUT,
     Liveness,
@@ -126,21 +126,26 @@ async def test_watchdog_is_pinged_only_while_alive(socket_name: str, listener: F
     notifier = SystemdNotifier({"NOTIFY_SOCKET": socket_name, "WATCHDOG_USEC": "20000"}, os.getpid())
     broker, now = UP, 0.0
     watchdog = asyncio.create_task(
-        notifier.run_watchdog(lambda: broker, lambda current: status_line("http here", current), lambda: now)
+        notifier.run_watchdog(lambda: broker, lambda current: describe_status("http here", current, []), lambda: now)
     )
     try:
-        assert await listener.receive() == {"STATUS": "http here, bus-auth enforce", "WATCHDOG": "1"}
+        assert await listener.receive() == {"STATUS": "http here, bus-auth enforce", "ERRNO": "0", "WATCHDOG": "1"}
         broker = DOWN
         assert "WATCHDOG" in await listener.receive()
         now = STALL_TIMEOUT
         while "WATCHDOG" in (fields := await listener.receive()):
             pass
-        assert fields == {"STATUS": "http here, bus-auth enforce; the broker is down: nats-server ended"}
+        assert fields == {"STATUS": "http here, bus-auth enforce; the broker is down: nats-server ended", "ERRNO": "11"}
         broker = DOWN.model_copy(update={"restarts": 1})
         assert await listener.receive_field("WATCHDOG") == "1"
     finally:
         watchdog.cancel()
         await asyncio.gather(watchdog, return_exceptions=True)
+
+
+def test_a_node_serves_after_its_first_report_even_if_degraded() -> None:
+    assert describe_status("http here", UP, None) == {"STATUS": "http here, bus-auth enforce; starting", "ERRNO": "11"}
+    assert describe_status("http here", UP, ["full"]) == {"STATUS": "http here, bus-auth enforce; full", "ERRNO": "0"}
 
 
 async def test_missing_socket_is_ignored(tmp_path: Path) -> None:

@@ -1,12 +1,12 @@
 """Collects the evidence about a whole server: its public address, its certificate, its disk and its gateway."""
 
 import asyncio
-import re
 import shutil
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
+from pydantic import BaseModel, ValidationError
 from yarl import URL
 
 from unibus import profiles
@@ -28,7 +28,13 @@ from unibus.errors import UnibusError
 INTERVAL = 120.0
 RETRY_INTERVAL = 20.0  # after a failure, so that only repeated failures page
 GATEWAY_TIMEOUT = 10.0
-_UNHEALTHY_METRIC = re.compile(r'^unibus_gateway_unhealthy\{reason="(.+)"\} 1$', re.MULTILINE)
+
+
+class _GatewayHealth(BaseModel):
+    """The body of the gateway's `/v1/health`."""
+
+    healthy: bool
+    reason_codes: frozenset[str] = frozenset({"other"})
 
 
 class ServerProbes:
@@ -82,7 +88,7 @@ class ServerProbes:
             self.check_rooms = {token.first_room_id() for token in open_tokens(profile).list() if token.heartbeat}
 
     def _update_lost_rooms(self, reasons: frozenset[str] | None) -> None:
-        """Read the details from the gateway's status file, because its metrics name no room."""
+        """Read the details from the gateway's status file, because its health report names no room."""
         if reasons == frozenset():
             self.lost_rooms = {}
         elif reasons == frozenset({"room-lost"}):
@@ -95,11 +101,11 @@ class ServerProbes:
         """Return the reasons for which the gateway is unhealthy at this moment, or None if it does not respond."""
         if not has_gateway():
             return frozenset()
-        url = URL(self._layout.gateway_url) / "metrics"
-        with suppress(UnibusError):
+        url = URL(self._layout.gateway_url) / "v1/health"
+        with suppress(UnibusError, ValidationError):
             async with outbound.request("GET", url, timeout=GATEWAY_TIMEOUT) as response:
-                response.raise_for_status()
-                return frozenset(_UNHEALTHY_METRIC.findall(await response.text()))
+                report = _GatewayHealth.model_validate_json(await response.read())
+                return frozenset() if report.healthy else report.reason_codes
         return None
 
 

@@ -22,12 +22,15 @@ MAX_LINE_BYTES = 2**20  # above the message size limit, so a longer line is reje
 
 
 class LineSplitter:
-    """Splits a stream into lines of UTF-8, without their LF or CRLF. A line of binary data keeps its bytes.
+    """Splits a stream into lines, without their LF or CRLF.
+
+    A stream with a byte order mark is converted to UTF-8. With `is_text`, so is every other line that is not binary.
 
     A line above `MAX_LINE_BYTES` is returned at once, as a beginning that is too large to send. Its rest is discarded.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_text: bool = True) -> None:
+        self._is_text = is_text
         self._transcoder = StreamTranscoder()
         self._partial_line = b""
         self._is_discarding = False
@@ -43,29 +46,28 @@ class LineSplitter:
             data += b"\n"
         end = data.rfind(b"\n") + 1
         self._partial_line = data[end:]
-        lines = _split_lines(data[:end])
+        lines = self._split(data[:end])
         if len(self._partial_line) > MAX_LINE_BYTES:
             lines.append(self._partial_line)
             self._partial_line = b""
             self._is_discarding = True
         return lines
 
+    def _split(self, block: bytes) -> list[bytes]:
+        lines = block.replace(b"\r\n", b"\n").split(b"\n")[:-1]
+        return list(map(to_utf8, lines)) if self._is_text and not is_utf8(block) else lines
 
-def _split_lines(block: bytes) -> list[bytes]:
-    lines = block.replace(b"\r\n", b"\n").split(b"\n")[:-1]
-    return lines if is_utf8(block) else list(map(to_utf8, lines))
 
-
-async def read_lines() -> AsyncIterator[bytes]:
+async def read_lines(*, is_text: bool = True) -> AsyncIterator[bytes]:
     """Yield the lines of standard input as they arrive."""
-    async for lines in read_line_batches():
+    async for lines in read_line_batches(is_text=is_text):
         for line in lines:
             yield line
 
 
-async def read_line_batches() -> AsyncIterator[list[bytes]]:
+async def read_line_batches(*, is_text: bool = True) -> AsyncIterator[list[bytes]]:
     """Yield the lines that each read of standard input completes."""
-    splitter = LineSplitter()
+    splitter = LineSplitter(is_text=is_text)
     while chunk := await _read_chunk():
         yield splitter.feed(chunk)
     if last_lines := splitter.feed(b""):

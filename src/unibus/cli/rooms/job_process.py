@@ -129,7 +129,8 @@ class _Command(asyncio.SubprocessProtocol):
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         if fd != 1:
-            *lines, rest = (self._partial_line + data).split(b"\n")
+            text = self._partial_line + data.replace(b"\r", b"\n")  # a meter ends its lines with a carriage return
+            *lines, rest = text.split(b"\n")
             self._partial_line = rest[:_MAX_LINE_BYTES]
             for line in filter(bytes.strip, lines):
                 self._on_error_line(line.decode(errors="replace").rstrip())

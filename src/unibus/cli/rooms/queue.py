@@ -1,5 +1,6 @@
 """`unibus queue`: submit and manage the jobs of a queue."""
 
+import os
 import sys
 import time
 from collections import Counter
@@ -26,7 +27,7 @@ from unibus.cli.output import (
     sanitize,
     text_or_base64,
 )
-from unibus.cli.text_arguments import TextCommand, encode_arguments
+from unibus.cli.text_arguments import TextCommand
 from unibus.errors import InvalidInputError, JobError, NotFoundError, ReplyTimeoutError, UnlistedWorkersError
 lazy from unibus import Client, Message, PublishFuture, Receipt, Room
 lazy from unibus.apps.queue_watch import QueueWatcher
@@ -78,7 +79,7 @@ def command() -> None:
     ),
 )
 @click.argument("room")
-@click.argument("text", nargs=-1)
+@click.argument("text", nargs=-1, type=click.UNPROCESSED)  # a job can be the name of a file, which must keep its bytes
 @queue_options
 @click.option("--file", type=Path, metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
 @click.option("--timeout", type=click.FloatRange(min=0), help="Seconds to wait. By default there is no limit.")
@@ -127,7 +128,7 @@ def submit(
 
     async def submit_job(target: Room) -> Message | str | None:
         group = target.queue(queue, workers=workers)
-        data = encode_arguments(text) if text or file else await read_whole()
+        data = os.fsencode(" ".join(text)) if text or file else await read_whole()
         attachment = await upload_file(cli, target, file) if file else None
         send = group.enqueue if no_wait else partial(group.submit, timeout=timeout)
         return await send(data, delay=seconds, at=due_at, idempotency_key=idempotency_key, attachment=attachment)
@@ -160,10 +161,22 @@ def _submit_lines(
             options = delay_options(delay, due_at, time.time(), target.retention.max_age)
             return sender.send_nowait(line, **options)
 
-        await send_all(sender, read_lines(), publish, partial(diagnose_stall, cli, client), print_ids)
+        await send_all(sender, _read_jobs(), publish, partial(diagnose_stall, cli, client), print_ids)
 
     with report_unread_input():
         cli.run_with_client(submit_lines, cleanup=True)
+
+
+async def _read_jobs() -> AsyncIterator[bytes]:
+    """Yield the lines of standard input. Note only the first blank line, because a caller may never read the notes."""
+    number = 0
+    has_noted = False
+    async for line in read_lines(is_text=False):
+        number += 1
+        if not (has_noted or line.strip()):
+            print_note(f"line {number} is blank: each blank line becomes a job too")
+            has_noted = True
+        yield line
 
 
 def _format_submitted(cli: CliContext, job_id: str) -> str:

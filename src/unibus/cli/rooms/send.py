@@ -446,13 +446,12 @@ async def send_all(
         await _await_outcomes(pending, publisher, changed, tally, on_stored)
     except UnibusError, OSError:
         publisher.cancel()
-        unconfirmed_line = tally.stored_count + 1
         await tally.take_remaining(pending)
         with contextlib.suppress(UnibusError, TimeoutError):
             async with asyncio.timeout(0):  # collect the other failures without waiting, so only one is reported
                 await room.flush()
         if on_stored:
-            tally.print_stop(unconfirmed_line)
+            tally.print_stop()
         else:
             tally.print_failure()
         raise
@@ -494,6 +493,7 @@ async def _await_outcomes(
                 unconfirmed.append(receipt)
                 if not (pending and is_acknowledged(pending[0])):  # a write for each line would be slow
                     on_stored(unconfirmed)
+                    tally.confirmed_count += len(unconfirmed)
                     unconfirmed = []
         changed.set()
     await publisher

@@ -17,6 +17,7 @@ class SendTally:
 
     def __init__(self) -> None:
         self.stored_count = 0
+        self.confirmed_count = 0  # the stored lines whose confirmations have been printed
         self.last_receipt: Receipt | None = None
         self._doubtful: list[int] = []
         self._unstored: list[int] = []
@@ -71,8 +72,9 @@ class SendTally:
         if skipped:
             print_note(f"lines that were skipped: {format_ranges(skipped)}")
 
-    def print_stop(self, unconfirmed_line: int) -> None:
+    def print_stop(self) -> None:
         """Print the first line that got no confirmation, and the outcomes of the lines that were in flight with it."""
+        unconfirmed_line = self.confirmed_count + 1
         print_note(f"stopped at line {unconfirmed_line}")
         unconfirmed = set(range(unconfirmed_line, self._line_count + 1))
         if stored := sorted(unconfirmed.difference(self._doubtful, self._unstored)):

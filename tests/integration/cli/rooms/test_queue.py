@@ -1,5 +1,6 @@
 """`unibus work` and `unibus queue`."""
 
+import base64
 import os
 import signal
 import socket
@@ -13,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.advice import advised
-from tests.support.cli import COMMAND_TIMEOUT, CliUser
+from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
 from tests.support.polling import wait_until
+from tests.support.saved_text import POWERSHELL
 from unibus.testing import TemporaryBus
 
 SCRIPT = """
@@ -24,6 +26,8 @@ case $job in
     flood) yes ;;
     hang) sleep 600 & echo $! > child; wait ;;
     quiet) ;;
+    meter) printf '10%%\\r20%%\\runibus-progress: 20\\r' >&2; until test -e measured; do sleep 0.05; done
+        printf '30%%\\rdisk full\\r\\n' >&2; exit 1 ;;
     export) echo "$UNIBUS_JOB_LOOKUP_ID $UNIBUS_JOB_ATTEMPT" >&2; echo 'unibus-progress: {"done": 4}' >&2
         until test -e exported; do sleep 0.05; done; exit 1 ;;
     deploy) trap 'echo TERM >&2' TERM; echo "started ${NOTIFY_SOCKET-}" >&2; until test -e go; do sleep 0.05; done ;;
@@ -61,11 +65,12 @@ def wait_for_summary(user: CliUser, room: str, summary: str) -> str:
 
 
 def test_each_line_is_a_job_with_its_id(ada: CliUser, room: str) -> None:
-    lines = [f"job {number}" for number in range(300)] + [""]
+    lines = [f"job {number}" for number in range(300)] + ["", " "]
     stdin = "".join(f"{line}\r\n" for line in lines).encode()
-    ids = ada.run_ok("queue", "submit", room, "--queue=q", "--no-wait", "--lines", stdin=stdin).splitlines()
+    result = ada.run("queue", "submit", room, "--queue=q", "--no-wait", "--lines", stdin=stdin)
+    assert (result.status, result.err) == (0, "line 301 is blank: each blank line becomes a job too\n")
     jobs = ada.run_json("queue", "show", room, "--queue=q")
-    assert [(job["job_id"], job["text"]) for job in jobs] == list(zip(ids, lines, strict=True))
+    assert [(job["job_id"], job["text"]) for job in jobs] == list(zip(result.out.split(), lines, strict=True))
     assert [queue["queue"] for queue in ada.run_json("queue", "list", room)] == ["q"]
 
 
@@ -91,6 +96,26 @@ def test_lines_stop_at_the_first_failure(ada: CliUser, room: str) -> None:
         assert "--lines needs --no-wait" in ada.run_error(*submit, *flags, stdin=b"five\n", status=2)
     assert "at most 366 days" in ada.run_error(*submit, "--no-wait", "--delay=400d", stdin=b"six\n")
     assert [job["job_id"] for job in ada.run_json("queue", "show", room, "--queue=q")] == result.out.split()
+
+
+def test_lines_that_are_stored_without_an_id_are_named(ada: CliUser, room: str) -> None:
+    shell = CliUser(ada.home, ada.environment["UNIBUS_URL"], program=Path("/bin/sh"))
+    submit = (str(UNIBUS), "queue", "submit", room, "--queue=q", "--no-wait", "--lines")
+    result = shell.run("-c", '"$@" >/dev/full', "sh", *submit, stdin=b"1\n2\n3\n4\n5\n")
+    assert result.status == 74
+    assert result.err.splitlines()[:2] == ["stopped at line 1", "unconfirmed lines that are stored: 1-5"]
+    assert len(ada.run_json("queue", "show", room, "--queue=q")) == 5
+
+
+def test_a_job_keeps_its_bytes_unless_the_input_has_a_mark(ada: CliUser, room: str) -> None:
+    submit = ("queue", "submit", room, "--queue=q", "--no-wait")
+    name = b"caf\xe9.jpg"
+    ada.run_ok(*submit, "--lines", stdin=name + b"\n")
+    ada.run_ok(*submit, name)
+    ada.run_ok(*submit, "--lines", stdin=POWERSHELL.save("café.jpg\n"))
+    line, argument, marked = ada.run_json("queue", "show", room, "--queue=q")
+    assert line.get("base64") == argument.get("base64") == base64.b64encode(name).decode()
+    assert marked["text"] == "café.jpg"
 
 
 def test_submit_without_waiting_and_show_the_job(ada: CliUser, room: str) -> None:
@@ -363,3 +388,13 @@ def test_command_reports_progress_and_knows_its_attempt(ada: CliUser, room: str)
         assert ada.run_json(*show)[0]["progress"] == {"done": 4}
         ada.write("exported", "")
         assert f"exit status 1: {job_id} 2" in wait_for_summary(ada, room, "0 waiting, 0 running, 1 failed")
+
+
+def test_a_meter_hides_neither_progress_nor_the_error(ada: CliUser, room: str) -> None:
+    job_id = ada.run_ok("queue", "submit", room, "--queue=q", "--no-wait", "meter").strip()
+    show = ("queue", "show", room, job_id, "--queue=q")
+    with worker(ada, room, "--attempts=1", "--shutdown-timeout=0"):
+        wait_until(lambda: ada.run_json(*show)[0]["progress"] == 20)
+        ada.write("measured", "")
+        wait_for_summary(ada, room, "0 waiting, 0 running, 1 failed")
+    assert ada.run_json(*show)[0]["error"] == "exit status 1: disk full"

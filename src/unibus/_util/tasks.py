@@ -6,8 +6,10 @@ forever. `asyncio.TaskGroup` cancels its tasks only once, so it can hang on such
 """
 
 import asyncio
+import logging
 import os
 import random
+import time
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from itertools import chain
 from typing import Any
@@ -15,6 +17,10 @@ from typing import Any
 from unibus.errors import InvalidInputError
 
 CANCEL_RETRY_INTERVAL = 2.0  # seconds
+MIN_RESTART_DELAY = 1.0  # seconds
+MAX_RESTART_DELAY = 30.0  # seconds
+FAILURE_WINDOW = 100.0
+"""Seconds for which a failure shows in health: longer than most jobs' period, and too short for one failure to page."""
 MIN_ITEMS_PER_THREAD = 32
 """Fewer items are processed faster than a thread can be dispatched."""
 _MAX_THREADS = 4
@@ -54,7 +60,10 @@ async def cancel_tasks(*tasks: asyncio.Future[Any] | None, retry_interval: float
 
 
 class BackgroundTasks:
-    """Owns tasks that outlive the call that starts them, until `close`.
+    """Owns tasks that outlive the call that starts them, until `close`. No failure of those tasks goes unseen.
+
+        tasks = BackgroundTasks(log_internal_errors(log))
+        tasks.supervise(checks.run, "watch deadlines")
 
     Args:
         on_error: Called with the name and exception of a task that failed. The other tasks keep running.
@@ -63,12 +72,23 @@ class BackgroundTasks:
     def __init__(self, on_error: Callable[[str, Exception], object]) -> None:
         self._on_error = on_error
         self._tasks: set[asyncio.Task[None]] = set()
+        self._failed_at: dict[str, float] = {}  # by name, on the monotonic clock
 
     def __len__(self) -> int:
         return len(self._tasks)
 
+    @property
+    def failing(self) -> list[str]:
+        """The names of the tasks that have failed within `FAILURE_WINDOW`, for a health report."""
+        now = time.monotonic()
+        return [name for name, failed_at in self._failed_at.items() if now - failed_at < FAILURE_WINDOW]
+
+    def supervise(self, run: Callable[[], Awaitable[object]], name: str) -> asyncio.Task[None]:
+        """Start `run`, and call it again with a backoff whenever it fails. The task ends if `run` returns."""
+        return self.spawn(self._restart_after_failures(run, name), name)
+
     def spawn(self, work: Coroutine[object, object, None], name: str, *, endless: bool = False) -> asyncio.Task[None]:
-        """Start `work`. If it is `endless`, returning counts as a failure too."""
+        """Run `work` once. If it is `endless`, returning counts as a failure too."""
         task = asyncio.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._on_endless_done if endless else self._on_done)
@@ -78,15 +98,46 @@ class BackgroundTasks:
         """Cancel the running tasks and wait for them."""
         await cancel_tasks(*self._tasks)
 
+    def report(self, name: str, error: Exception) -> None:
+        """Record the failure of a task that handles its own retries."""
+        self._failed_at = {other: self._failed_at[other] for other in self.failing}
+        self._failed_at[name] = time.monotonic()
+        self._on_error(name, error)
+
+    async def _restart_after_failures(self, run: Callable[[], Awaitable[object]], name: str) -> None:
+        delays = backoff_delays(MIN_RESTART_DELAY, MAX_RESTART_DELAY)
+        while True:
+            started_at = time.monotonic()
+            try:
+                await run()
+            except (Exception, asyncio.CancelledError) as error:
+                if _is_cancelling():  # the error may have replaced the cancellation during cleanup
+                    raise
+                self.report(name, error if isinstance(error, Exception) else _describe_exit(name))
+            else:
+                return
+            if time.monotonic() - started_at > FAILURE_WINDOW:
+                delays = backoff_delays(MIN_RESTART_DELAY, MAX_RESTART_DELAY)
+            await asyncio.sleep(next(delays))
+
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            self._on_error(task.get_name(), error)
+            self.report(task.get_name(), error)
 
     def _on_endless_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if error := endless_task_error(task):
-            self._on_error(task.get_name(), error)
+            self.report(task.get_name(), error)
+
+
+def _is_cancelling() -> bool:
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
+def _describe_exit(name: str) -> RuntimeError:
+    return RuntimeError(f"background task {name!r} exited unexpectedly")
 
 
 def endless_task_error(task: asyncio.Task[None]) -> Exception | None:
@@ -97,13 +148,18 @@ def endless_task_error(task: asyncio.Task[None]) -> Exception | None:
     if task.cancelled() and task.cancelling():
         return None
     if task.cancelled() or (error := task.exception()) is None:
-        return RuntimeError(f"background task {task.get_name()!r} exited unexpectedly")
+        return _describe_exit(task.get_name())
     return error if isinstance(error, Exception) else None
 
 
 def log_errors(log: Callable[..., object]) -> Callable[[str, Exception], object]:
     """Return an `on_error` for `BackgroundTasks` that calls a structured logger's method, such as `log.error`."""
     return lambda name, error: log("background task failed", task=name, exc_info=error)
+
+
+def log_internal_errors(log: logging.Logger) -> Callable[[str, Exception], object]:
+    """Return an `on_error` for `BackgroundTasks` that writes to a logger of the standard library."""
+    return lambda name, error: log.error("internal error in the background task %r", name, exc_info=error)
 
 
 async def wait_first(*awaitables: Awaitable[object]) -> None:

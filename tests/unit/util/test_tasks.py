@@ -45,6 +45,38 @@ async def test_interrupted_cancellation_still_discards_exceptions(caplog: pytest
     assert "never retrieved" not in caplog.text
 
 
+@pytest.mark.parametrize("fault", [fail, await_cancelled_future])
+async def test_supervised_task_starts_again_and_shows_its_failure(monkeypatch: pytest.MonkeyPatch, fault) -> None:
+    async def run_next_step() -> None:
+        await steps.pop(0)()
+
+    monkeypatch.setattr("unibus._util.tasks.MIN_RESTART_DELAY", 0.001)
+    errors: list[tuple[str, type]] = []
+    steps = [fault, fault, lambda: asyncio.sleep(0)]
+    tasks = BackgroundTasks(lambda name, error: errors.append((name, type(error))))
+    await tasks.supervise(run_next_step, "flaky")
+    assert (steps, errors, tasks.failing) == ([], [("flaky", RuntimeError)] * 2, ["flaky"])
+    monkeypatch.setattr("unibus._util.tasks.FAILURE_WINDOW", 0)
+    assert tasks.failing == []
+
+
+async def test_supervised_task_that_fails_in_its_cleanup_is_not_started_again() -> None:
+    async def run() -> None:
+        try:
+            started.set()
+            await asyncio.Event().wait()
+        finally:
+            await fail()
+
+    started = asyncio.Event()
+    errors: list[str] = []
+    tasks = BackgroundTasks(lambda name, _: errors.append(name))
+    task = tasks.supervise(run, "closing")
+    await started.wait()
+    await tasks.close()
+    assert (errors, type(task.exception())) == (["closing"], RuntimeError)
+
+
 async def test_background_tasks_report_failures_and_run_until_closed() -> None:
     errors: list[tuple[str, type]] = []
     tasks = BackgroundTasks(lambda name, error: errors.append((name, type(error))))

@@ -16,7 +16,9 @@ _FORMAT = FileFormat(
     "gateway status file", "the sources' last messages and the server's last outage are forgotten", is_disposable=True
 )
 
-GatewayReason = Literal["bus-unreachable", "revoked", "room-lost", "storage-full", "quota-exceeded", "other"]
+GatewayReason = Literal[
+    "bus-unreachable", "revoked", "room-lost", "storage-full", "quota-exceeded", "task-failed", "other"
+]
 """The code of a problem that makes the gateway unhealthy."""
 
 

@@ -11,7 +11,7 @@ from cachetools import TTLCache
 
 from unibus import Alert, Receipt
 from unibus._errors import UnreachableError
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks
 from unibus.apps._sources import check_rules as rules
 from unibus.apps._sources.check_state import Check, CheckFiles, Outage, Outcome, Problem, Result, check_key
 from unibus.apps._sources.checks import build_notice, build_outage_note
@@ -73,6 +73,7 @@ class TokenChecks:
         activity: ActivityLog,
         outages: OutageDetector,
         budgets: Budgets,
+        tasks: BackgroundTasks,
     ) -> None:
         self._bus = bus
         self._tokens = tokens
@@ -80,6 +81,7 @@ class TokenChecks:
         self._activity = activity
         self._outages = outages
         self._budgets = budgets
+        self._tasks = tasks
         self._entries: dict[str, _Entry] = {}
         self._logged: TTLCache[str, bool] = TTLCache(1000, _LOG_INTERVAL)
         for key in files.list_keys():
@@ -106,15 +108,15 @@ class TokenChecks:
 
     async def run(self) -> None:
         """Watch the deadlines and the token file until cancelled."""
-        try:
-            while True:
-                with self._log_failure("cannot watch the checks"):
-                    await self._tick()
-                await asyncio.sleep(TICK_INTERVAL)
-        finally:
-            await cancel_tasks(*(entry.flushing for entry in self._entries.values() if entry.flushing))
-            for entry in list(self._entries.values()):
-                await self._save(entry)
+        while True:
+            with self._log_failure("cannot watch the checks"):
+                await self._tick()
+            await asyncio.sleep(TICK_INTERVAL)
+
+    async def save(self) -> None:
+        """Write each check that has changed."""
+        for entry in list(self._entries.values()):
+            await self._save(entry)
 
     async def _record(self, name: str, result: Result, output: str = "") -> None:
         token = self._tokens.get(name)  # as it is now, so that a slow request does not revive a removed check
@@ -212,7 +214,7 @@ class TokenChecks:
 
     def _start_flush(self, entry: _Entry) -> asyncio.Task[None]:
         if entry.flushing is None or entry.flushing.done():
-            entry.flushing = asyncio.create_task(self._flush(entry), name="flush check")
+            entry.flushing = self._tasks.spawn(self._flush(entry), "flush check")
         return entry.flushing
 
     async def _flush(self, entry: _Entry) -> None:

@@ -12,6 +12,7 @@ from aiohttp import hdrs, web
 from unibus import Room
 from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
+from unibus._util.tasks import BackgroundTasks
 from unibus._util.text import sanitize
 from unibus.apps._sources.status import GatewayReason, StatusFile
 from unibus.apps._sources.tokens import PING_PREFIX, TOKEN_PREFIX, TokenStore
@@ -38,10 +39,13 @@ _log = logging.getLogger(__name__)
 class HealthMonitor:
     """Serves the result of the last check, and the number of refused requests."""
 
-    def __init__(self, bus: Bus, tokens: TokenStore, status: StatusFile, server_origin: str | None = None) -> None:
+    def __init__(
+        self, bus: Bus, tokens: TokenStore, status: StatusFile, tasks: BackgroundTasks, server_origin: str | None = None
+    ) -> None:
         self._bus = bus
         self._tokens = tokens
         self._status = status
+        self._tasks = tasks
         self._server_origin = server_origin  # of the whole server that this process is part of
         self._problems: dict[GatewayReason, str] = {}
         self._lost_rooms: dict[str, str] = {}  # what is wrong, by room id
@@ -84,6 +88,12 @@ class HealthMonitor:
 
     async def run(self) -> None:
         """Check until cancelled, and log each change. Ping for the gateway while it can serve its other rooms."""
+        try:
+            await self._check_repeatedly()
+        finally:
+            self._checked.set()  # if the first check has failed, nobody must keep waiting for its result
+
+    async def _check_repeatedly(self) -> None:
         while True:
             problems = await self._check()
             should_ping = problems.keys() <= {"room-lost"}
@@ -160,20 +170,25 @@ class HealthMonitor:
         if self._status.load().lost_rooms != lost_rooms:
             await asyncio.to_thread(write)
 
-    async def _report_health(self, request: web.Request) -> web.Response:
+    async def _list_reasons(self) -> list[GatewayReason]:
+        """Read the failed tasks at each request, because the task that runs the checks may be one of them."""
         await self._checked.wait()
-        if not self._problems:
+        return [*self._problems, "task-failed"] if self._tasks.failing else list(self._problems)
+
+    async def _report_health(self, request: web.Request) -> web.Response:
+        reasons = await self._list_reasons()
+        if not reasons:
             return web.json_response({"healthy": True})
         report: dict[str, object] = {"healthy": False}
         if hdrs.X_FORWARDED_FOR not in request.headers:  # a proxy publishes this route, but not the metrics
-            report["reason_codes"] = list(self._problems)
+            report["reason_codes"] = reasons
         return web.json_response(report, status=503)
 
     async def _report_metrics(self, _request: web.Request) -> web.Response:
-        await self._checked.wait()
+        reasons = await self._list_reasons()
         name = "unibus_gateway_unhealthy"
         lines = [f"# HELP {name} Whether /v1/health fails for this reason.", f"# TYPE {name} gauge"]
-        lines += [f'{name}{{reason="{reason}"}} {int(reason in self._problems)}' for reason in get_args(GatewayReason)]
+        lines += [f'{name}{{reason="{reason}"}} {int(reason in reasons)}' for reason in get_args(GatewayReason)]
         name = "unibus_gateway_refused_requests_total"
         lines += [f"# HELP {name} Requests that got an error.", f"# TYPE {name} counter"]
         lines += [f'{name}{{token="{kind}"}} {count}' for kind, count in self._refused.items()]

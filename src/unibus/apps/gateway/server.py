@@ -22,7 +22,7 @@ from unibus._errors import StartupError
 from unibus._machine.sd_notify import feed_watchdog
 from unibus._machine.server_layout import SHADOWED_ROOMS, ServerLayout
 from unibus._util.addresses import connect_host
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks, log_internal_errors
 from unibus._util.tls import switch_context
 from unibus.apps._public_address import probe_address
 from unibus.apps._sources.check_state import CheckFiles
@@ -132,29 +132,31 @@ def _report_shadowed_rooms(tokens: TokenStore) -> None:
 
 def create_app(options: GatewayOptions) -> web.Application:
     """Create the gateway. It starts even if the bus is unreachable or has revoked it."""
+    tasks = BackgroundTasks(log_internal_errors(_log))
     bus = Bus(options.connect, options.timeout)
     access = AccessControl(options.tokens, options.rate, bus)
     overruns = OverrunAlerts(bus, options.tokens, options.status)
     budgets = Budgets(overruns)
     publisher = Publisher(bus, budgets)
     server_origin = str(options.public_url.origin()) if options.in_server and options.public_url else None
-    health = HealthMonitor(bus, options.tokens, options.status, server_origin)
+    health = HealthMonitor(bus, options.tokens, options.status, tasks, server_origin)
     activity = ActivityLog(options.status, options.tokens)
     outages = OutageDetector(activity, health.can_deliver, partial(_is_reachable, server_origin))
-    token_checks = TokenChecks(bus, options.tokens, options.checks, activity, outages, budgets)
+    token_checks = TokenChecks(bus, options.tokens, options.checks, activity, outages, budgets, tasks)
 
     async def lifespan(_app: web.Application) -> AsyncIterator[None]:
         async with aclosing(bus):
             with suppress(UnavailableError, RollbackError, UnknownUserError):  # the health check reports these
                 await bus.client()
-            checks = asyncio.create_task(health.run(), name="health checks")
-            saving = asyncio.create_task(activity.run(), name="save activity")
-            deadlines = asyncio.create_task(token_checks.run(), name="watch deadlines")
-            alerting = asyncio.create_task(overruns.run(), name="alerts about budgets")
-            resolving = asyncio.create_task(resolve_revoked(bus, options.tokens), name="resolve revoked alerts")
-            watchdog = asyncio.create_task(feed_watchdog(checks, deadlines, alerting), name="watchdog")
+            tasks.supervise(health.run, "health checks")
+            tasks.supervise(activity.run, "save activity")
+            tasks.supervise(token_checks.run, "watch deadlines")
+            tasks.supervise(overruns.run, "alerts about budgets")
+            tasks.supervise(partial(resolve_revoked, bus, options.tokens), "resolve revoked alerts")
+            tasks.supervise(feed_watchdog, "watchdog")
             yield
-            await cancel_tasks(watchdog, checks, saving, deadlines, alerting, resolving)
+            await tasks.close()
+            await token_checks.save()
             await outages.save()
 
     app = web.Application(middlewares=[_ignore_extra_slashes, _format_errors])

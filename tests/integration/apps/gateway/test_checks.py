@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.checks import HOUR, HOURLY, CheckClock, Source, add_source
 from tests.support.gateway import AppBus, serve_gateway
+from tests.support.internal_errors import fail_once
 from tests.support.polling import eventually
 from unibus import Alert, Client, Profile, connect
 from unibus._machine.profile_files import ProfileFile, list_for_backup
@@ -18,6 +19,8 @@ from unibus.apps._public_address import AddressResult
 from unibus.apps._sources.checks import check_name
 from unibus.apps._sources.schedule import Schedule, build_schedule
 from unibus.apps._sources.status import Activity
+from unibus.apps.gateway.checks import TokenChecks
+from unibus.apps.gateway.health import HealthMonitor
 
 pytestmark = pytest.mark.changes_bus
 
@@ -85,6 +88,24 @@ async def test_a_dead_job_is_an_ordinary_alert_until_its_check_is_removed(
         assert (await http.get(source.ping_path)).status == 401
         await eventually(lambda: not source.gateway.checks.list_keys())
     assert await source.open_alerts() == []
+
+
+@pytest.mark.parametrize(
+    ("owner", "method"), [(TokenChecks, "_tick"), (TokenChecks, "_deliver"), (HealthMonitor, "_check")]
+)
+async def test_a_dead_job_pages_after_an_internal_error(
+    app_bus: AppBus, source: Source, clock: CheckClock, monkeypatch, caplog, owner: type, method: str
+) -> None:
+    fail_once(monkeypatch, owner, method)
+    async with serve_gateway(app_bus, source.secret) as http:
+        await clock.skip(source.gateway, HOUR)
+        (overdue,) = await source.wait_for_messages(1)
+        assert "overdue" in overdue.headers["title"]
+        assert "RuntimeError: injected" in caplog.text
+        assert await (await http.get("/v1/health")).json() == {"healthy": False, "reason_codes": ["task-failed"]}
+        assert 'unibus_gateway_unhealthy{reason="task-failed"} 1' in await (await http.get("/metrics")).text()
+        monkeypatch.setattr("unibus._util.tasks.FAILURE_WINDOW", 0)
+        assert (await http.get("/v1/health")).status == 200
 
 
 async def test_a_hung_job_and_a_pause(app_bus: AppBus, source: Source, clock: CheckClock) -> None:

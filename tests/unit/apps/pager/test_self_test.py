@@ -47,6 +47,7 @@ def gateway_says(*reasons: str) -> ServerEvidence:
         (Evidence(server=gateway_says("storage-full", "other"), heartbeat_age=OWN_PERIOD), "storage"),
         (Evidence(server=ServerEvidence(is_disk_full=True), is_disconnected=True), "storage"),
         (Evidence(server=gateway_says("revoked")), "heartbeat"),
+        (Evidence(server=gateway_says("task-failed")), "task"),
         (Evidence(server=gateway_says("bus-unreachable"), is_disconnected=True, failing_room="ops"), "bus"),
         (Evidence(server=gateway_says("room-lost")), None),
         (Evidence(server=gateway_says("room-lost"), pushes_work=False), "push"),

@@ -60,6 +60,11 @@ NOT_DELIVERING = Failure(
     "Alerts are not reaching their rooms",
     "The server's own test message does not arrive. Restart the server, or see its log.",
 )
+TASK_FAILS = Failure(
+    "task",
+    "Alerts may be missed",
+    "A background task keeps failing with an internal error. Restart unibus, and report the error in its log.",
+)
 ADDRESS_FAILS = Failure("address", "Sources cannot reach the server", "A request to the public address failed")
 CERTIFICATE_EXPIRED = Failure(
     "certificate",
@@ -135,7 +140,8 @@ def find_failure(evidence: Evidence) -> Failure | None:
         ("quota-exceeded" in reasons, QUOTA_EXCEEDED),
         (server.has_certificate_expired, CERTIFICATE_EXPIRED),
         (evidence.failing_room is not None, replace(UNREADABLE, title=f"Cannot read {evidence.failing_room}")),
-        (is_heartbeat_late or bool(reasons - {"room-lost"}), NOT_DELIVERING),
+        (is_heartbeat_late or bool(reasons - {"room-lost", "task-failed"}), NOT_DELIVERING),
+        ("task-failed" in reasons, TASK_FAILS),
         # The address pages later than the failures above, and so must not hide them.
         (server.address.state == "fails", replace(ADDRESS_FAILS, detail=address_detail)),
         (not evidence.pushes_work, PUSHES_REFUSED),

@@ -81,6 +81,26 @@ async def test_new_messages_that_reuse_purged_sequences_are_delivered(tmp_path, 
             await bus.start()
 
 
+async def test_copy_from_before_a_purge_brings_the_messages_back(tmp_path):
+    texts = [f"report {number}" for number in range(10)]
+    async with run_bus(tmp_path / "data", users=["ada"]) as bus:
+        async with bus.connect_as("ada") as ada:
+            room_id = (await ada.create_room("reports")).id
+        await send(bus, texts)
+        await bus.stop()
+        shutil.copytree(bus.data_dir, tmp_path / "yesterday")
+
+        await bus.start()
+        await bus.node.broker.apply_retention(room_id, None, 1)
+        await bus.stop()
+        shutil.copytree(tmp_path / "yesterday", bus.data_dir, dirs_exist_ok=True)
+
+        await bus.start()
+        await bus.node.broker.finish_purges()
+        async with bus.connect_as("ada") as ada:
+            assert await read_reports(ada) == texts
+
+
 async def send(bus, texts):
     async with bus.connect_as("ada") as ada:
         room = await ada.room("reports")

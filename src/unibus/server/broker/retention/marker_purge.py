@@ -21,6 +21,12 @@ PURGE_FILE = "unfinished-purge"
 """The file's name in the data directory."""
 
 
+class _Marker(UnfinishedPurge, frozen=True):
+    """The file's content. With `has_point`, the marker counts only while the purge's point does."""
+
+    has_point: bool = False
+
+
 class MarkerPurger(SenderPurger):
     """Purges by sender on a standalone node.
 
@@ -47,7 +53,7 @@ class MarkerPurger(SenderPurger):
     async def start(self) -> None:
         """Hide the frames of a purge that was interrupted. Call this before the first login."""
         try:
-            purge = UnfinishedPurge.model_validate_json(await asyncio.to_thread(self._path.read_bytes))
+            purge = _Marker.model_validate_json(await asyncio.to_thread(self._path.read_bytes))
         except FileNotFoundError:
             return
         except (OSError, ValidationError) as error:
@@ -55,11 +61,13 @@ class MarkerPurger(SenderPurger):
                 f"{self._path} cannot be read: remove it, and start no queue worker in the node's first ten minutes"
             ) from error
         state = await rooms_stream.fetch_state(self._conns)
-        if purge.end > state.numbering.end(state.last):  # an operator has replaced the store
+        end = state.numbering.sequence(purge.end)
+        has_lost_point = purge.has_point and self._points.get_end(purge.room) < end
+        if end > state.last or has_lost_point:  # an operator has replaced the store
             await self._forget(purge)
         else:
             self.unfinished = purge
-            await self._points.record(purge.room, state.numbering.sequence(purge.end))
+            await self._points.record(purge.room, end)
 
     async def finish(self) -> None:
         """Finish the unfinished purge, and purge again the frames that a crash has brought back."""
@@ -70,8 +78,9 @@ class MarkerPurger(SenderPurger):
     async def _record(self, purge: UnfinishedPurge, end: int) -> bool:
         if not await self._points.record(purge.room, end):
             return False
+        marker = _Marker(room=purge.room, end=purge.end, has_point=True)
         try:
-            await asyncio.to_thread(replace, self._path, purge.model_dump_json().encode())
+            await asyncio.to_thread(replace, self._path, marker.model_dump_json().encode())
         except OSError:  # the disk may be full
             return False
         return True

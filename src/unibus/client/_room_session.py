@@ -98,8 +98,9 @@ class RoomSession:
         """Stop permanently. Queued messages that are not yet stored fail."""
         for reader in self.readers:
             reader.fail(BrokerUnavailableError(CLOSED_MESSAGE))
-        loaders = [keys.loader for keys in self._sent_keys.values()]
-        await cancel_tasks(*loaders, *self.result_readers)
+        await cancel_tasks(*self.result_readers)
+        for keys in list(self._sent_keys.values()):
+            await keys.close()
         await self.outbox.close()
         await self.queue_outbox.close()
         if self._signals is not None:

@@ -65,6 +65,7 @@ lazy from unibus.client._reading.cursor import RewindRange
 lazy from unibus.client._reading.history import measure_messages_per_frame, read_page
 lazy from unibus.client._reading.latest import LatestReader
 lazy from unibus.client._reading.losses import LossReporter
+lazy from unibus.client._reading.own_messages import OwnMessageFollower
 lazy from unibus.client._reading.reader import RoomReader
 lazy from unibus.client._signals.requests import Request
 lazy from unibus.client._signals.rules import Signal
@@ -498,10 +499,23 @@ class Room:
         start: Bookmark | datetime | RewindRange | None,
         *,
         follow: bool = False,
+        own_frames: bool = False,
     ) -> AbstractContextManager[RoomReader]:
-        hidden = self._to_queue is not None  # the search for an idempotency key must find delayed jobs
-        reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, source=self, queue_events=hidden)
+        reader = RoomReader(
+            self._context,
+            self.id,
+            on_rejected,
+            start,
+            follow=follow,
+            source=self,
+            queue_events=self._to_queue is not None,  # the search for an idempotency key must find delayed jobs
+            own_frames=own_frames,
+        )
         return self._session.reading(reader)
+
+    def _follow_own(self, since: Message | datetime, on_message: Callable[[Message], None]) -> OwnMessageFollower:
+        reading = self._open_reader(lambda _: None, parse_start(since), follow=True, own_frames=True)
+        return OwnMessageFollower(self._context.user, reading, on_message)
 
     @must_await
     async def ask(

@@ -226,8 +226,8 @@ class MemberConnection:
         reply = await self.client.request(subjects.control(self.member.user, "deliver"), body, timeout=TIMEOUT)
         return dict(json.loads(reply.data))
 
-    async def read(self, room: str = ROOM, after: int | None = 0, token: str = "") -> DeliveryReader:
-        """Open a delivery."""
+    async def read(self, room: str = ROOM, after: int | None = 0, token: str = "", **fields: object) -> DeliveryReader:
+        """Open a delivery. `fields` are further fields of the request."""
         delivery = DeliveryReader(token or secrets.token_urlsafe(16), self.client)
         await self.client.subscribe(
             subjects.delivery(self.member.user, delivery.token),
@@ -236,7 +236,9 @@ class MemberConnection:
             pending_bytes_limit=-1,
         )
         await self.client.flush()
-        delivery.response = await self.request_delivery({"room": room, "token": delivery.token, "after": after})
+        delivery.response = await self.request_delivery(
+            {"room": room, "token": delivery.token, "after": after} | fields
+        )
         return delivery
 
 

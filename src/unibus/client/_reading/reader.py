@@ -45,6 +45,7 @@ from unibus.client._reading.inbox import Inbox, NodeBusyError
 from unibus.client._reading.losses import LossReporter
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import is_explained_by_retention
+from unibus.client._state.replay_state import ReplayState
 from unibus.client.messages import (
     Bookmark,
     FrameInfo,
@@ -86,6 +87,14 @@ class Batch(NamedTuple):
     messages: Iterable[Message] = ()
 
 
+class OpenDelivery(NamedTuple):
+    """The delivery from which a reader is receiving frames."""
+
+    connection: BrokerConnection
+    token: str
+    numbering: Numbering
+
+
 class RoomReader:
     """Reads one room for one identity.
 
@@ -97,6 +106,7 @@ class RoomReader:
         follow: Keep waiting for messages after those that are already stored, and wait out any outage.
         source: The room through which the messages are replied to and deleted.
         queue_events: Also return the claims and other events of queue groups.
+        own_frames: Read only the frames of this identity's user.
         clock: Returns Unix seconds.
     """
 
@@ -106,6 +116,8 @@ class RoomReader:
     """Set for a durable reader, which must also hear of the losses that the room's settings explain."""
     on_refused: Callable[[], None] | None = None
     """Called whenever the node answers a delivery request with "try again", which the reader then does."""
+    open_delivery: OpenDelivery | None = None
+    """Set while `batches` yields the frames of a delivery."""
 
     def __init__(
         self,
@@ -117,9 +129,12 @@ class RoomReader:
         follow: bool,
         source: MessageRoom | None = None,
         queue_events: bool = False,
+        own_frames: bool = False,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        replay_state = context.flusher.trust_store.get_replay_state(room)
+        # A shared replay state would record the frames of other users as read.
+        replay_state = ReplayState() if own_frames else context.flusher.trust_store.get_replay_state(room)
+        self._filter = {"own": True} if own_frames else {}
         self._cursor = ReadCursor(since, follow=follow, last_verified=replay_state.last_contiguous)
         self._follow = follow
         self._source = source
@@ -289,7 +304,8 @@ class RoomReader:
         subscription = await connection.nats.listen(delivery(self._context.user, token), on_message)
         stack.push_async_callback(_unsubscribe, subscription)
         inbox.confirm_timeouts(partial(self._connections.probe, connection))
-        request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._cursor.request()})
+        selection = self._cursor.request() | self._filter
+        request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **selection})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
         try:
@@ -336,6 +352,7 @@ class RoomReader:
     ) -> AsyncGenerator[DeliveredFrame | Idle]:
         inbox = self._inbox
         watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
+        self.open_delivery = OpenDelivery(connection, self._token or "", state.numbering)
         try:
             if self._cursor.is_at_end(state.last_sequence):
                 self._received_at = time.monotonic()
@@ -360,6 +377,7 @@ class RoomReader:
                     case Reopen():
                         return
         finally:
+            self.open_delivery = None
             watcher.cancel()
 
     def _record_idle(self, seconds: float) -> None:

@@ -1,6 +1,7 @@
 """Stores a message once per idempotency key.
 
-The key is a header of its message, so a client learns which keys were used by reading the room.
+The key is a header of its message, so a client learns which keys were used by reading the room. The node limits how
+often a user may start to read, so a client that keeps sending keys follows its user's messages instead.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ from typing import NamedTuple, Protocol, Unpack
 from weakref import WeakValueDictionary
 
 from unibus._errors import BrokerUnavailableError
-from unibus._util.tasks import retrieve_exception
+from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
@@ -31,6 +32,17 @@ RECENT_MESSAGES = 250
 """How many of the latest messages are searched whatever their age, for callers that accept older keys."""
 RECENT_BYTES = 16 * 2**20
 """Limit for the total size of the `RECENT_MESSAGES` that are searched."""
+BUSY_INTERVAL = 30.0
+"""A client starts to follow its user's messages when it reads the room twice within this many seconds."""
+
+
+class _Follower(Protocol):
+    @property
+    def has_stopped(self) -> bool: ...
+
+    async def catch_up(self) -> bool: ...
+
+    async def close(self) -> None: ...
 
 
 class _Room(Protocol):
@@ -39,6 +51,8 @@ class _Room(Protocol):
     async def history(self, limit: int, *, max_bytes: int) -> list[Message]: ...
 
     async def frame_messages(self, position: Receipt) -> list[Message]: ...
+
+    def _follow_own(self, since: Message | datetime, on_message: Callable[[Message], None]) -> _Follower: ...
 
     def _is_deleted(self, sender_id: str, message_id: str) -> bool: ...
 
@@ -65,7 +79,14 @@ class SentKeys:
     loader: asyncio.Task[None] | None = None
     loading: asyncio.Lock = field(default_factory=asyncio.Lock)
     loaded_at: float = 0.0  # when the last successful load began, in Unix seconds
-    last_read: Message | None = None  # the next load continues after this message
+    last_read: Message | None = None  # the user's keys up to this message are known, and the next load continues here
+    follower: _Follower | None = None
+
+    async def close(self) -> None:
+        """Stop reading keys."""
+        await cancel_tasks(self.loader)
+        if self.follower is not None:
+            await self.follower.close()
 
 
 class IdempotentSender:
@@ -189,8 +210,15 @@ class IdempotentSender:
         task.result()
 
     async def _load(self) -> None:
+        """Learn every key that was stored before this call."""
         keys = self._keys
         now = time.time()
+        if not (keys.follower and await keys.follower.catch_up()):
+            await self._read_new_keys(now)
+        keys.loaded_at = now
+
+    async def _read_new_keys(self, now: float) -> None:
+        keys = self._keys
         if not keys.loaded_at:
             for message in await self._room.history(RECENT_MESSAGES, max_bytes=RECENT_BYTES):
                 self._record(message)
@@ -198,7 +226,13 @@ class IdempotentSender:
             keys.last_read = None
         start = keys.last_read or _allow_for_skew(now - KEY_LIFETIME)
         keys.last_read = await self._read_since(start) or keys.last_read
-        keys.loaded_at = now
+        is_busy = now - keys.loaded_at < BUSY_INTERVAL
+        if is_busy and (keys.follower is None or keys.follower.has_stopped):
+            keys.follower = self._room._follow_own(keys.last_read or start, self._record_followed)  # noqa: SLF001 - not public
+
+    def _record_followed(self, message: Message) -> None:
+        self._record(message)
+        self._keys.last_read = message
 
     async def _read_since(self, start: Message | datetime) -> Message | None:
         """Record the keys up to the room's end, and return the last message that was read."""

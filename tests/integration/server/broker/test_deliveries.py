@@ -3,7 +3,9 @@
 import asyncio
 import json
 import secrets
+import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,7 +18,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM
 from unibus.server.broker import lost_replies, system_connections
-from unibus.server.broker.consumers import deleter
+from unibus.server.broker.consumers import deleter, last_frame
 from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
 from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
@@ -95,6 +97,33 @@ async def test_a_delivery_carries_one_room_only(harness: BrokerHarness) -> None:
         await alice_conn.publish(OTHER_ROOM, b"elsewhere")
         await alice_conn.publish(ROOM, b"here")
         assert await delivery.bodies(1) == [b"here"]
+
+
+async def test_own_delivery_has_only_the_users_frames_and_reports_the_last(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM)) as alice_conn, harness.connect(harness.member(ROOM)) as bob_conn:
+        delivery = await alice_conn.read(own=True)
+        lookup = {"last_of": delivery.token}
+        assert await alice_conn.request_delivery(lookup) == {"seq": 0}
+        for connection, body in ((bob_conn, b"one"), (alice_conn, b"two"), (bob_conn, b"three")):
+            await connection.publish(data=body)
+        assert await delivery.bodies(1) == [b"two"]
+        assert await alice_conn.request_delivery(lookup) == {"seq": 2}
+
+        whole_room = await bob_conn.read()
+        for token in (delivery.token, whole_room.token, "unknown"):
+            assert _code(await bob_conn.request_delivery({"last_of": token})) == "broker-unavailable"
+
+
+async def test_lookups_of_old_frames_are_limited(harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(last_frame, "BLOCK_CACHE_SECONDS", -1)
+    monkeypatch.setattr(last_frame, "BLOCK_READ_COST", last_frame.LOOKUP_BURST)
+    monkeypatch.setattr(last_frame, "time", SimpleNamespace(time=time.time, monotonic=lambda: 0.0))
+    async with harness.connect(harness.member(ROOM)) as connection:
+        await connection.publish()
+        lookup = {"last_of": (await connection.read(own=True)).token}
+        assert await connection.request_delivery(lookup) == {"seq": 1}
+        assert _code(await connection.request_delivery(lookup)) == "broker-unavailable"
+        assert (await connection.read()).response == {"after": 0}
 
 
 async def test_a_reader_without_write_gets_a_delivery(harness: BrokerHarness) -> None:

@@ -28,6 +28,7 @@ from unibus.model.api.problem import to_error_reply
 from unibus.model.numbering import Numbering
 from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.deleter import ConsumerDeleter
+from unibus.server.broker.consumers.last_frame import LastFrameFinder
 from unibus.server.broker.consumers.listing import consumer_host, is_stalled, list_consumers
 from unibus.server.broker.lost_replies import ReplyLostError
 from unibus.server.broker.settings.cluster import NodeIdentity
@@ -92,6 +93,7 @@ class ConsumerManager:
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
         self._deleter = ConsumerDeleter(conns, log, identity, list_peers)
+        self._last_frames = LastFrameFinder(conns, gate)
         self._opening: dict[registry.Delivery, bool] = {}
         """The deliveries that are being opened, and whether `revoke` was called for each meanwhile."""
         self._workers = BackgroundTasks(log_errors(log.error))
@@ -179,18 +181,31 @@ class ConsumerManager:
             self._deleter.delete_later(delivery)
 
     async def request(self, user: str, body: bytes, reply: ReplyCallback) -> None:
-        """Start handling the request of `user` for a delivery. The response is passed to `reply` when it is ready."""
+        """Start handling a request to open a delivery, or to look up its last frame. `reply` gets the response."""
         now = asyncio.get_running_loop().time()
+        lookup = registry.parse_lookup(body)
         if (
             len(self._workers) >= MAX_CONCURRENT_REQUESTS
             or self._in_flight[user] >= MAX_USER_REQUESTS
-            or self._open_rates.acquire_or_delay(user, now) > 0
+            or (lookup is None and self._open_rates.acquire_or_delay(user, now) > 0)
         ):
             # Readers retry this error automatically.
             await reply(dump_json(to_error_reply(BrokerUnavailableError("too many delivery requests: try again"))))
         else:
             self._in_flight[user] += 1
-            self._workers.spawn(self._handle(user, body, reply), "delivery")
+            work = self._handle(user, body, reply) if lookup is None else self._look_up(user, lookup, reply)
+            self._workers.spawn(work, "delivery")
+
+    async def _look_up(self, user: str, token: str, reply: ReplyCallback) -> None:
+        """Reply with the sequence of an open delivery's last frame. A user who loses access has no open delivery."""
+        response: dict[str, object]
+        try:
+            response = {"seq": await self._last_frames.find(self._registry.get_owned(user, token))}
+        except UnibusError as error:
+            response = to_error_reply(error)
+        finally:
+            self._in_flight -= Counter({user: 1})
+        await reply(dump_json(response))
 
     async def _handle(self, user: str, body: bytes, reply: ReplyCallback) -> None:
         room = None
@@ -308,7 +323,7 @@ class ConsumerManager:
         try:
             # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
             info = await js.request_or_none(
-                f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
+                f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{delivery.subject}",
                 registry.build_consumer_request(delivery, after_sequence, server_id),
             )
         except BrokerUnavailableError as error:

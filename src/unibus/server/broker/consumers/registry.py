@@ -50,15 +50,31 @@ class _RequestBody(BaseModel):
     rewind: Rewind | None = None
     last: bool = False
     checkpoint: Checkpoint | None = None
+    own: bool = False
+
+
+class _LookupBody(BaseModel):
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+    last_of: str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Delivery:
-    """A reader's subscription to a room. The reader names it with `token`, which is random and secret."""
+    """A reader's subscription to a room. The reader names it with `token`, which is random and secret.
+
+    If `is_own` is set, the delivery has only the frames that `user` has sent.
+    """
 
     user: str
     room: str
     token: str
+    is_own: bool = False
+
+    @property
+    def subject(self) -> str:
+        """The subject filter that selects the delivery's frames."""
+        return subjects.room_messages(self.room, self.user if self.is_own else "*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +111,7 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
         request = _RequestBody.model_validate(load_json(data))
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
-    delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token))
+    delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token), is_own=request.own)
     return DeliveryRequest(
         delivery,
         after=request.after,
@@ -105,6 +121,16 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
         wants_last=request.last,
         checkpoint=request.checkpoint,
     )
+
+
+def parse_lookup(data: bytes) -> str | None:
+    """Return the token of the delivery whose last frame is requested, or None for any other request."""
+    if len(data) > _MAX_REQUEST_BYTES:
+        return None
+    try:
+        return _LookupBody.model_validate_json(data).last_of
+    except ValidationError:
+        return None
 
 
 def build_consumer_request(delivery: Delivery, after: int, server_id: str | None = None) -> dict[str, object]:
@@ -119,7 +145,7 @@ def build_consumer_request(delivery: Delivery, after: int, server_id: str | None
         "config": {
             "name": delivery.token,
             "deliver_subject": subjects.delivery(delivery.user, delivery.token),
-            "filter_subject": subjects.room_messages(delivery.room),
+            "filter_subject": delivery.subject,
             "deliver_policy": "by_start_sequence",
             "opt_start_seq": after + 1,
             "ack_policy": "none",
@@ -165,9 +191,13 @@ class ConsumerRegistry:
             raise LimitReachedError(f"limit of {MAX_DELIVERIES_PER_USER} open deliveries per user reached: close some")
         user_deliveries[delivery.token] = self._by_token[delivery.token] = delivery
 
+    def get_owned(self, user: str, token: str) -> Delivery | None:
+        """Return a delivery only if it belongs to `user`."""
+        return self._by_user.get(user, {}).get(token)
+
     def remove_owned(self, user: str, token: str) -> Delivery | None:
         """Remove and return a delivery only if it belongs to `user`."""
-        return self.remove(token) if token in self._by_user.get(user, {}) else None
+        return self.remove(token) if self.get_owned(user, token) else None
 
     def remove(self, token: str) -> Delivery | None:
         """Remove and return the delivery called `token`, if there is one."""

@@ -23,7 +23,7 @@ from unibus._machine.server_layout import ServerLayout
 from unibus._util.files import read_text, replace
 from unibus.ops.systemd import caddy
 from unibus.ops.systemd.units import REPLACED_BY_SERVER, Service
-lazy from unibus._util import outbound  # aiohttp is slow to import
+lazy from unibus.apps import outbound  # aiohttp is slow to import
 
 MIN_SYSTEMD = 251
 WATCH_SECONDS = 30  # how long a service must keep running to count as working

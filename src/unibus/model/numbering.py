@@ -51,6 +51,11 @@ class Numbering:
         """Return the discontinuities as a JSON value."""
         return [list(discontinuity) for discontinuity in self.discontinuities]
 
+    @property
+    def last_discontinuity(self) -> int:
+        """The number that the latest discontinuity skipped to, or 0."""
+        return self.discontinuities[-1][1] if self.discontinuities else 0
+
     def number(self, sequence: int) -> int:
         """Return the number of the frame stored at `sequence`."""
         index = bisect_left(self.discontinuities, sequence, key=itemgetter(0))

@@ -28,6 +28,7 @@ from unibus.client._attention.questions import QuestionState, is_from_person, is
 from unibus.client._context import ClientContext
 from unibus.client._logs.history import fetch_records
 from unibus.client._logs.naming import find_user
+from unibus.client._reading.lookup import has_loss_after
 from unibus.client._sending.idempotency import IdempotentSender
 from unibus.client.messages import Message, Position, Receipt, RejectedFrame, StartPosition, frame_of, log_rejection
 from unibus.client.outages import retry_outages
@@ -172,7 +173,7 @@ def _may_hide_answer(rejection: RejectedFrame, question: Question) -> bool:
     """Return whether a rejected or missing frame could have contained an answer.
 
     A fault in the frames of a member who is no approver does not count, or that member could block every approval.
-    Nor does a loss that a node reports for the whole bus, which would block every approval until an operator acts.
+    Nor does a node's report of a loss, which may be older than the question: `Asker._check_for_loss` decides that.
     """
     if isinstance(rejection.error, FramesMayBeLostError):
         return False
@@ -271,6 +272,7 @@ class Asker:
         try:
             async with asyncio.timeout(CATCH_UP_TIMEOUT):
                 await retry_outages(lambda: self._read(follow=False))
+                await retry_outages(self._check_for_loss)
         except (UnibusError, TimeoutError) as error:
             log.warning("cannot check whether the question was refused: %s", str(error) or "timed out")
             return False
@@ -332,6 +334,12 @@ class Asker:
             # The asker signs this text, and an agent may read it. The error's message may be the node's.
             self._loss_reason = f"A message could not be read ({rejection.error.code})"
 
+    async def _check_for_loss(self) -> None:
+        """Note a loss on the bus since the question. A reader whose place is past that loss is not told of it."""
+        state = self._state
+        if state and await has_loss_after(self._context, self._room.id, state.message.position.sequence):
+            self._loss_reason = "The bus has lost messages since the question was asked"
+
     async def _decision_if_closed(self, state: QuestionState) -> Decision | None:
         """Return the decision if the question is closed, or else None.
 
@@ -349,10 +357,11 @@ class Asker:
         """Check a closing against all replies, because a refusal can arrive while the closing is being sent."""
         withdrawn = Decision(self._id, state.question, "withdrawn")
         expired = Decision(self._id, state.question, "expired")
-        if closing.status != "answered":
-            return self._decision_at_deadline(state.question) if closing.status == "expired" else withdrawn
+        if closing.status == "expired":
+            await self._check_for_loss()
+            return self._decision_at_deadline(state.question)
         reply = state._counting_answer()
-        if reply is None:
+        if closing.status != "answered" or reply is None:
             return withdrawn
         decision = _accept(state, reply)
         if decision.status == "refused":
@@ -414,6 +423,7 @@ class Asker:
                 return f"A message from {directory.handle_of(body.sender)} was deleted"
         if not await self._room.frame_messages(state.message.position):  # retention removes the oldest first
             return "The room's retention limit has removed the question, and perhaps an answer"
+        await self._check_for_loss()
         return self._loss_reason
 
     async def _explain_near_misses(self, state: QuestionState) -> None:

@@ -36,6 +36,7 @@ class DeliveryReply(NamedTuple):
         stored_at: When frame `start` was stored. Set only if the request had no checkpoint, or its frame was lost.
         log: The sequence of the room's last record, or 0.
         lost_until: While a node reports a loss, the sequence after which nothing is missing.
+        last_loss: The end of the latest loss without a discontinuity, even if no node reports that loss now, or 0.
     """
 
     start: int
@@ -44,13 +45,26 @@ class DeliveryReply(NamedTuple):
     stored_at: int | None
     log: int
     lost_until: int | None = None
+    last_loss: int = 0
+
+    @property
+    def intact_after(self) -> int:
+        """The sequence after which the bus is not known to have lost any frame."""
+        return max(self.numbering.last_discontinuity, self.lost_until or 0, self.last_loss)
 
 
 class Start(NamedTuple):
-    """Where reading began. A rollback replaces `bookmark`, but `after` stays the first delivery's start."""
+    """Where reading began.
+
+    Attributes:
+        bookmark: The place, which a rollback replaces.
+        after: The first delivery's start.
+        intact_after: The sequence after which the bus was not known to have lost any frame.
+    """
 
     bookmark: Bookmark
     after: int
+    intact_after: int = 0
 
 
 class Opening(NamedTuple):
@@ -135,7 +149,8 @@ class ReadCursor:
         if self.start is not None and not rolled_back:
             return Opening(None, losses)
         position = self._since if isinstance(self._since, Position) else Position(reply.start + 1, -1)
-        self.start = Start(Bookmark(position, self.checkpoint), self.start.after if self.start else reply.start)
+        after = self.start.after if self.start else reply.start
+        self.start = Start(Bookmark(position, self.checkpoint), after, reply.intact_after)
         self._moved = False
         return Opening(self.start, losses)
 

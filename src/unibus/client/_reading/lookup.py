@@ -1,6 +1,6 @@
-"""Finds out whether the node has stored a frame that this client published, after the acknowledgement was lost.
+"""Finds out whether the node has stored a frame that this client published, and whether later frames may be lost.
 
-The answer is the node's word. A caller must stay safe if a stored frame is reported as absent.
+Each answer is the node's word. A caller must stay safe if a stored frame is reported as absent.
 """
 
 import time
@@ -44,6 +44,14 @@ async def find_frame(
     max_age = state.retention.seconds
     has_expired = max_age is not None and time.time() - sealed_at_ms / 1000 > max_age
     return "unknown" if has_expired or state.deletions.hides_at(context.user, frame.id, 0) else "absent"
+
+
+async def has_loss_after(context: ClientContext, room: str, sequence: int) -> bool:
+    """Return whether the bus has lost frames, or was restored, since it stored the frame `sequence`."""
+    reader = RoomReader(context, room, lambda _: None, None, follow=False)
+    async with aclosing(reader.batches()) as batches:
+        start, _ = await anext(batches)
+    return start is None or sequence <= start.intact_after
 
 
 async def _search_room(context: ClientContext, room: str, frame_id: str, start_ms: int) -> int | None:

@@ -557,6 +557,7 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
             stored_at = rest.get("stored_at")
             log = rest.get("log")
             lost_until = rest.get("lost_until")
+            last_loss = rest.get("last_loss")
             with contextlib.suppress(ValueError):
                 return DeliveryReply(
                     start,
@@ -565,5 +566,6 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
                     stored_at if isinstance(stored_at, int) and 0 <= stored_at <= MAX_NUMBER else None,
                     log if isinstance(log, int) else 0,
                     lost_until if isinstance(lost_until, int) and 0 <= lost_until < MAX_NUMBER else None,
+                    last_loss if isinstance(last_loss, int) else 0,
                 )
     raise from_error_reply(reply) or VerificationError("the node sent an invalid reply to a delivery request")

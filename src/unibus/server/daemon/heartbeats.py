@@ -42,7 +42,7 @@ class Heartbeat(BaseModel):
         serving: Whether the node is ready for clients.
         history_served: Whether the node serves old messages from its replica. None if unknown.
         data_loss: Whether the node has found that the cluster has lost messages or records.
-        lost_until: With `data_loss`, a frame number after which nothing is missing; None if unknown.
+        lost_until: With `data_loss` or unrepaired damage, a frame number after which nothing is missing, if known.
         now: The node's clock, in Unix seconds.
         receiving_from: The peers whose route to the node works, or None if the node cannot tell.
         space: The free and the reserved bytes of the node's fullest disk.
@@ -183,7 +183,7 @@ def find_peer_problems(states: Sequence[PeerState], own_name: str, removed: Coll
 def list_peer_losses(states: Sequence[PeerState], own_name: str) -> list[int]:
     """Return, for each other node that reports a loss, the frame number up to which frames may be missing."""
     heartbeats = [node.heartbeat for node in states if node.name != own_name and node.heartbeat is not None]
-    ends = [heartbeat.lost_until for heartbeat in heartbeats if heartbeat.data_loss]
+    ends = [heartbeat.lost_until for heartbeat in heartbeats if heartbeat.data_loss or heartbeat.lost_until is not None]
     return [MAX_NUMBER if end is None else end for end in ends]
 
 

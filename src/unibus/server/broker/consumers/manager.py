@@ -37,7 +37,7 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.frame_sizes import find_first_after, find_last_before
 from unibus.server.broker.stream.read_gate import ReadGate
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
+from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, StreamState
 
 ReplyCallback = Callable[[bytes], Awaitable[None]]
 
@@ -262,7 +262,7 @@ class ConsumerManager:
         # 1. Find the frame to start after.
         state = await rooms_stream.fetch_state(self._conns)
         numbering = state.numbering
-        after, response = await self._find_start(request, numbering, state.last)
+        after, response = await self._find_start(request, state)
         wants_history = after < numbering.end(state.last)
         hidden_end = await self._gate.find_hidden_end(delivery.room)
         start = await self._gate.choose_start(delivery.room, max(numbering.sequence(after), hidden_end), state)
@@ -292,17 +292,18 @@ class ConsumerManager:
             response["log"] = log_sequence  # the reader must know every deletion before it reads
         return {"after": after, **response}
 
-    async def _find_start(
-        self, request: registry.DeliveryRequest, numbering: Numbering, last_sequence: int
-    ) -> tuple[int, dict[str, object]]:
+    async def _find_start(self, request: registry.DeliveryRequest, state: StreamState) -> tuple[int, dict[str, object]]:
         """Return the frame number to start after, and the other response fields that describe the stream."""
         delivery = request.delivery
-        last = numbering.end(last_sequence)
+        numbering = state.numbering
+        last = numbering.end(state.last)
         # Starting beyond the end would skip the next frames to arrive.
         after = last if request.after is None else min(request.after, last)
         response: dict[str, object] = {"discontinuities": numbering.to_json()} if numbering.discontinuities else {}
         if (lost_until := self._find_lost_until()) is not None:
             response["lost_until"] = min(lost_until, last)
+        if state.last_loss:
+            response["last_loss"] = min(state.last_loss, last)
         wants_seek = request.wants_last or request.rewind or request.time is not None
         if wants_seek or request.checkpoint:
             async with self._seek_locks.setdefault(delivery.user, asyncio.Lock()), self._seek_slots:
@@ -311,7 +312,7 @@ class ConsumerManager:
                     await self._gate.check_replica()  # a damaged leader would report that the room ends early
                     after, response["last"] = await self._seek(request, after, numbering)
                 if request.checkpoint:
-                    after, fields = await self._resume(request.checkpoint, after, numbering, last_sequence)
+                    after, fields = await self._resume(request.checkpoint, after, numbering, state.last)
                     response |= fields
         return after, response
 

@@ -221,8 +221,8 @@ class Scrubber:
             if name == STREAM:
                 self._record_message_loss()
             result = await self._inspect_local(stream)
-        if name == RECORDS_STREAM and (result.lost or result.intact):
-            self.records_damaged = bool(result.lost and stream.cluster.replicas)
+        if result.lost or result.intact:
+            await self._record_verdict(stream, result.lost)
         if result.lost:
             await self._report_damage(stream, result)
             return not stream.cluster.replicas and name not in self._padding_errors
@@ -233,6 +233,13 @@ class Scrubber:
         elif self._reports.state(name) in {None, "unverified"}:  # an earlier verdict stands
             self._reports.set_state(name, "unverified", str(result))
         return result.intact and stream.cluster.desired is None
+
+    async def _record_verdict(self, stream: StreamPlacement, lost: int) -> None:
+        if stream.name == RECORDS_STREAM:
+            self.records_damaged = bool(lost and stream.cluster.replicas)
+        elif stream.name == STREAM:
+            is_repairable = bool(self._reports.list_alternatives(stream, self._node))
+            await self._loss_detector.record_unrepaired(self._conns, 0 if is_repairable else lost)
 
     async def _inspect_local(self, stream: StreamPlacement) -> Inspection:
         return await self._inspect_replica(stream, lambda _frames: None)

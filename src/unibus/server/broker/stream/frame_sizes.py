@@ -28,6 +28,7 @@ MAX_OVERSHOOT = 4
 _SPAN_GROWTH = 16
 _IDLE_TIMEOUT = 10.0  # seconds after which an abandoned consumer expires
 _RETRY_INTERVAL = 0.02  # seconds
+_NO_MESSAGES = "404"
 
 
 class FrameSize(NamedTuple):
@@ -134,7 +135,7 @@ async def find_last_before(conns: SystemConnections, room: str, timestamp: float
 async def fetch_frames(
     conns: SystemConnections, consumer: str, inbox: Subscription, count: int, time_limit: float = math.inf
 ) -> list[FrameSize]:
-    """Fetch the next `count` frames from a pull consumer, or those that arrive within `time_limit` seconds.
+    """Fetch up to `count` frames from a pull consumer, or those that arrive within `time_limit` seconds.
 
     One request asks for all of them, because on a busy nats-server each round trip waits behind the pending writes.
     """
@@ -155,7 +156,9 @@ async def fetch_frames(
                     return frames
                 last_frame_at = loop.time()
                 silence.reschedule(last_frame_at + silence_timeout)
-            # A status message. In a cluster, a consumer just created on another node may have no responder yet.
+            if (message.headers or {}).get("Status") == _NO_MESSAGES:
+                break  # nats-server counts a damaged frame, but skips it
+            # In a cluster, a consumer just created on another node may have no responder yet.
             if loop.time() - last_frame_at > _IDLE_TIMEOUT:
                 raise TimeoutError
             await asyncio.sleep(_RETRY_INTERVAL)

@@ -3,7 +3,7 @@
 nats-server treats a damaged store as a shorter one: it skips what it cannot read, reuses the lost sequence numbers and
 reports no problem. A loss never stops the bus. It is reported until an operator restores a backup or removes the file.
 Unless the stream is replicated, a loss also adds a discontinuity to the frame numbering, so that saved positions stay
-valid.
+valid. Either way, the stream's configuration keeps how far the loss reached, also once the loss is no longer reported.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.files import replace
-from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
+from unibus.model.numbering import CONTINUOUS
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.jsz import fetch_jsz
@@ -35,6 +35,13 @@ MIN_SAVE_INTERVAL = 0.25
 """Seconds between updates of the file while frames are being stored."""
 
 
+class UnrepairedDamage(BaseModel, frozen=True):
+    """How many stored frames no replica can deliver, and the stream's last frame number when a scrub found that."""
+
+    frames: int
+    until: int
+
+
 class StreamCheckpoint(BaseModel):
     """The stream's last known state.
 
@@ -45,6 +52,7 @@ class StreamCheckpoint(BaseModel):
         lost_until: The stream's last frame number when the loss was found; None if unknown.
         suspect: Keeps `LossDetector.replica_suspect` across restarts.
         damaged: Keeps `LossDetector.replica_damaged` across restarts.
+        unrepaired: The damage that the latest scrub found, unless another replica may have those frames.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
@@ -55,6 +63,7 @@ class StreamCheckpoint(BaseModel):
     lost_until: int | None = None
     suspect: bool = False
     damaged: bool = False
+    unrepaired: UnrepairedDamage | None = None
 
 
 def next_checkpoint(checkpoint: StreamCheckpoint, state: StreamState) -> StreamCheckpoint:
@@ -120,6 +129,7 @@ class LossDetector:
         """Whether this node's replica may have lost frames. `HistoryGate` clears the flag after a comparison."""
         self.replica_damaged = False
         """Whether a scrub has found a loss in this node's replica, and no later scrub has found the replica intact."""
+        self._unrepaired: UnrepairedDamage | None = None
         self._deleted_at_start = 0
 
     @property
@@ -194,10 +204,26 @@ class LossDetector:
 
     @property
     def lost_until(self) -> int | None:
-        """A frame number after which nothing is missing, or None if no loss is known."""
-        if self._checkpoint.lost is None:
-            return None
-        return MAX_NUMBER if self._checkpoint.lost_until is None else self._checkpoint.lost_until
+        """A frame number after which nothing is missing, or None if no loss or unrepaired damage is known."""
+        ends = [self._checkpoint.lost_until, self._unrepaired.until if self._unrepaired else None]
+        return max((end for end in ends if end is not None), default=None)
+
+    async def record_unrepaired(self, conns: SystemConnections, frames: int) -> None:
+        """Record how many frames a scrub has found that no replica can deliver.
+
+        Finding known damage again does not extend the loss to the frames that were stored meanwhile.
+
+        Raises:
+            BrokerUnavailableError: The stream cannot be read.
+        """
+        if not frames:
+            self._unrepaired = None
+        elif self._unrepaired is not None and frames <= self._unrepaired.frames:
+            self._unrepaired = UnrepairedDamage(frames=frames, until=self._unrepaired.until)
+        else:
+            state = await rooms_stream.fetch_state(conns)
+            self._unrepaired = UnrepairedDamage(frames=frames, until=state.numbering.end(state.last))
+        self._outdated.set()
 
     async def check_replica(self, conns: SystemConnections, server_name: str) -> None:
         """Set `replica_suspect` if this node's replica, on `server_name`, has less than the checkpoint recorded.
@@ -208,6 +234,7 @@ class LossDetector:
         try:
             checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
             self.replica_damaged |= checkpoint.damaged
+            self._unrepaired = checkpoint.unrepaired
             replica = (await fetch_jsz(conns, server_name)).replicas.get(STREAM)
         except BrokerUnavailableError:
             self.replica_suspect = True
@@ -245,6 +272,7 @@ class LossDetector:
             new_loss = _describe_loss(before, state)
             if not self._clustered:
                 self.replica_suspect = before.suspect
+                self._unrepaired = before.unrepaired
                 new_loss = new_loss or _describe_uncounted_damage(before)
             if self._truncated_at is not None:
                 last_intact = min(last_intact, self._truncated_at)
@@ -257,6 +285,7 @@ class LossDetector:
             self._truncated_at = None
             self._last_acknowledged = 0
             await self._save(checkpoint)
+            await self._store_last_loss(conns, state)
         if self.loss is not None:
             self._log.error("messages are lost", reason=self.loss)
 
@@ -277,6 +306,18 @@ class LossDetector:
                 StreamCheckpoint(lost=lost) if self._clustered else self._checkpoint.model_copy(update={"lost": lost})
             )
             await self._save(next_checkpoint(before, self._exclude_unsynced(state)))
+            await self._store_last_loss(conns, state)
+
+    async def _store_last_loss(self, conns: SystemConnections, state: StreamState) -> None:
+        """Keep the end of a loss in the stream, where every node finds it after an operator has accepted the loss."""
+        if self.lost_until is None:
+            return
+        end = self._numbering.end(state.last)
+        lost_until = min(self.lost_until, end)
+        is_stored = lost_until <= max(state.last_loss, self._numbering.last_discontinuity)
+        if not is_stored or state.last_loss > end:
+            with contextlib.suppress(BrokerUnavailableError):  # the next update tries again
+                await rooms_stream.set_last_loss(conns, lost_until)
 
     @contextlib.asynccontextmanager
     async def purging(self) -> AsyncIterator[None]:
@@ -291,9 +332,9 @@ class LossDetector:
 
     async def _save(self, checkpoint: StreamCheckpoint) -> None:
         unknown_fields = self._checkpoint.model_extra or {}
-        flags = {"suspect": self.replica_suspect, "damaged": self.replica_damaged}
+        flags = {"suspect": self.replica_suspect, "damaged": self.replica_damaged, "unrepaired": self._unrepaired}
         lost_until = self._checkpoint.lost_until
-        if checkpoint.lost != self._checkpoint.lost:
+        if checkpoint.lost != self._checkpoint.lost or lost_until is None:
             lost_until = self._numbering.end(checkpoint.last) if checkpoint.lost else None
         checkpoint = checkpoint.model_copy(update={**unknown_fields, **flags, "lost_until": lost_until})
         if time.monotonic() < self._uncounted_until:

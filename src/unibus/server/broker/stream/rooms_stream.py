@@ -16,6 +16,7 @@ from unibus.server.store.jetstream import merge_settings
 DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
 _DISCONTINUITIES_KEY = "unibus-discontinuities"
+_LAST_LOSS_KEY = "unibus-last-loss"
 _IMPORT_PREFIX = "unfinished-import."
 """During an import, the stream's only subject is this prefix plus the source's digest, so no frame can be added."""
 _NANOSECONDS_PER_SECOND = 1_000_000_000
@@ -128,6 +129,12 @@ async def set_numbering(conns: SystemConnections, numbering: Numbering) -> None:
     await conns.js.update_stream(with_numbering(info["config"], numbering))
 
 
+async def set_last_loss(conns: SystemConnections, number: int) -> None:
+    """Store in the stream's configuration that frames up to `number` may be missing."""
+    config = (await conns.js.request(f"STREAM.INFO.{STREAM}"))["config"]
+    await conns.js.update_stream({**config, "metadata": {**config.get("metadata", {}), _LAST_LOSS_KEY: str(number)}})
+
+
 def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
     try:
         return Numbering.from_json(json.loads((metadata or {}).get(_DISCONTINUITIES_KEY, "[]")))
@@ -158,12 +165,14 @@ async def fetch_state(conns: SystemConnections) -> StreamState:
 def state_of(info: StreamInfo) -> StreamState:
     """Extract the stream's size and sequence range. An empty stream's first sequence, 0 or 1, becomes 1."""
     counters = info.state
+    last_loss = (info.config.metadata or {}).get(_LAST_LOSS_KEY, "")
     return StreamState(
         messages=counters.messages,
         bytes=counters.bytes,
         first=max(1, counters.first_seq),
         last=counters.last_seq,
         numbering=_read_numbering(info.config.metadata),
+        last_loss=int(last_loss) if last_loss.isdecimal() else 0,
     )
 
 

@@ -15,7 +15,7 @@ class Plan:
     read_messages: int = 100000
     receivers: tuple[int, ...] = (10, 100)
     deliveries: int = 20000
-    external_servers: bool = True  # compare with Mosquitto, Synapse, ntfy, RQ, Celery and SLIM
+    external_servers: bool = True  # compare with Mosquitto, ntfy, RQ, Celery and SLIM
     blob_bytes: int = 256 * 2**20
     kills: int = 7  # failover rounds
     users: int = 1000  # connected during a revocation

@@ -125,9 +125,6 @@ class FleetCluster:
     async def wait_ok(self) -> None:
         await self.wait_for(lambda health: health.status == "ok")
 
-    async def wait_scrubbed(self) -> None:
-        await self.wait_for(lambda health: [replica.state for replica in health.broker.replicas] == ["intact"] * 9)
-
     async def find_leader(self) -> ClusterNode:
         """Return the leader of the message stream."""
         status = (await self.nodes[0].fetch_health()).cluster

@@ -1,6 +1,7 @@
 """A whole server with a week of the fleet's reports, on the real disk, while the fleet sends and the scrubber runs.
 
-The run makes row 30's actions, restarts the server, and kills its node. After each start, it checks the loading.
+The run makes the actions of `dormant.py`, restarts the server, and kills its node. After each start, it checks the
+loading.
 """
 
 import asyncio
@@ -117,7 +118,7 @@ async def _run_steps(server: WholeServer, phone: Phone, age: int, machines: int)
 
 
 async def _measure_actions(server: WholeServer, rooms: DormantRooms) -> None:
-    print("row 30's actions; the bytes include those of the scrub")
+    print("actions on dormant rooms; the bytes include those of the scrub")
     stopwatch = Stopwatch()
     async with connect_person(server.url) as send:
         before = count_bytes_read(server.data)

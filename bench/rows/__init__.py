@@ -17,7 +17,6 @@ ROWS = {
     14: ["startup"],
     15: ["control", "connections"],
     16: ["queue"],
-    17: ["idle"],
     18: ["aged_bus"],
     19: ["submit"],
     20: ["signal"],
@@ -26,12 +25,8 @@ ROWS = {
     23: ["busy_week"],
     24: ["alert"],
     25: ["server"],
-    26: ["year"],
     27: ["slow_syncs"],
-    28: ["retention"],
     29: ["spool"],
-    30: ["dormant_rooms"],
-    31: ["large_cluster"],
     32: ["backup"],
     33: ["queue_list"],
     34: ["growth"],
@@ -41,4 +36,4 @@ ROWS = {
     38: ["idle_workers", "commands", "message_cpu"],
 }
 # --quick runs these only if --rows names them.
-SLOW_ROWS = {4, 5, 6, 9, 12, 16, 17, 18, 19, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38}
+SLOW_ROWS = {4, 5, 6, 9, 12, 16, 18, 19, 21, 22, 23, 24, 25, 27, 29, 32, 33, 34, 35, 36, 37, 38}

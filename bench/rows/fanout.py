@@ -1,7 +1,4 @@
-"""Fan-out from one sender to many receivers, compared with Mosquitto and Synapse if they are installed.
-
-Mosquitto uses QoS 1 from memory. Synapse uses SQLite without rate limits, and gets a twentieth of the messages.
-"""
+"""Fan-out from one sender to many receivers, compared with Mosquitto if it is installed. It uses QoS 1 from memory."""
 
 import asyncio
 import os
@@ -11,12 +8,11 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
-from bench.support import mosquitto, synapse
+from bench.support import mosquitto
 from bench.testbed import Testbed
 from unibus._util.tasks import cancel_tasks
 from unibus.client.client import connect
@@ -24,7 +20,6 @@ from unibus.client.room import Room
 from unibus.crypto.identity import IdentityKeys
 
 BODY = os.urandom(128)
-SYNAPSE_LOAD_DIVISOR = 20  # with the full message count, one round takes minutes
 
 
 class DeliveryCounter:
@@ -140,15 +135,4 @@ async def _start_references(stack: AsyncExitStack, directory: Path, load: Load) 
         variants.append(Variant("Mosquitto", _mosquitto(port, BODY, load), (">= 2",)))
     else:
         print("skipping Mosquitto: not installed (see docs/capacity.md)", file=sys.stderr)
-    if python := synapse.find():
-        url = await enter(synapse.server(directory / f"synapse-{load.receivers}", python))
-        counter = DeliveryCounter()
-        user, room = await enter(synapse.subscribed_room(url, load.receivers, counter.increment))
-        send = partial(user.send_all, room, "x" * len(BODY))
-        # Synapse sometimes never delivers one of a new room's first messages if they are sent concurrently.
-        await _delivery_rate(send, counter, Load(load.receivers, 1))()
-        reduced = Load(load.receivers, max(1, load.count // SYNAPSE_LOAD_DIVISOR))
-        variants.append(Variant("Synapse", _delivery_rate(send, counter, reduced), (">= 100",)))
-    else:
-        print("skipping Synapse: not installed (see docs/capacity.md)", file=sys.stderr)
     return variants

@@ -31,6 +31,7 @@ async def test_fifty_users_fit_in_200_mib(tmp_path: Path) -> None:
         bob.environment["UNIBUS_IDENTITY"] = str(bob.home / "bob.nk")
         assert bob.run("recovery", "new", "--file", "code").status == 0
         flags = ("--public-url", ORIGIN, "--public-port", str(port), "--on-bus-host", "--host-users", str(USERS))
+        bob.is_forked = False
         process = bob.start("--json", "ui", "--no-browser", *flags)
         stack.callback(bob.finish, process)
         stack.callback(process.kill)

@@ -253,7 +253,10 @@ def test_oversized_lines_are_skipped(ada: CliUser, room: str, path: Path, send: 
     assert (history(ada, room), count_waiting(path)) == (["one", "three", "five"], 0)
 
 
-def test_endless_line_is_reported_at_once_and_not_kept(ada: CliUser, room: str, send: tuple[str, ...]) -> None:
+def test_endless_line_is_reported_at_once_and_not_kept(
+    ada: CliUser, room: str, send: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ada, "is_forked", False)
     pipe = ada.start(*send)
     write(pipe, "before")
     assert pipe.stdin is not None
@@ -330,7 +333,10 @@ def test_full_disk_discards_nothing(path: Path) -> None:
         assert spool.read_batch() == [SavedMessage(1, b"one", saved_at=ANY)]
 
 
-def test_full_disk_repeats_nothing(ada: CliUser, room: str, path: Path, send: tuple[str, ...]) -> None:
+def test_full_disk_repeats_nothing(
+    ada: CliUser, room: str, path: Path, send: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ada, "is_forked", False)  # the command inherits this process's limit
     job = "job" * 100_000
     save(path, job.encode())
     with full_disk(max_file_bytes=200_000):  # enough for the state file, but not for the journal of the deletion

@@ -37,9 +37,9 @@ def test_new_option_is_given_a_section() -> None:
     assert read_sections()["Other options"] == ["--require-recovery-code", "--version", "--help"]
 
 
-def test_daemon_starts_without_the_libraries_for_terminals_and_pages() -> None:
+def test_daemon_starts_without_the_libraries_for_pages() -> None:
     arguments = [sys.executable, "-X", "importtime", "-m", "unibus.server.daemon", "--version"]
     result = subprocess.run(arguments, capture_output=True, text=True, check=True)
     modules = {line.split()[-1] for line in result.stderr.splitlines()}
     assert "structlog" in modules
-    assert not modules & {"rich.console", "pygments", "jinja2"}
+    assert not modules & {"jinja2", "nh3", "unibus.apps"}

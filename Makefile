@@ -148,9 +148,7 @@ dist: $(STAMP) ## build the source archive and the wheel of the last commit into
 	@PYTHON="$(CURDIR)/$(BIN)/python" scripts/dist
 
 release: ## everything that gates a release: CI, the upgrade from the previous release, and the built wheel
-	.ci/run
-	$(MAKE) test-compat
-	$(MAKE) test-wheel
+	@scripts/release
 
 freeze: $(STAMP) ## after a change of a stored format, write this version's data to tests/frozen
 	$(BIN)/python -m tests.frozen.archives

@@ -21,7 +21,8 @@ from unibus.server.broker.filestore.block_files import iter_messages
 
 STEP_FRAMES = 1000  # which take about a millisecond
 REST_FACTOR = 3  # after each step, senders get this many times the step's duration
-IDLE_TIMEOUT = 3600.0  # seconds without a refresh, after which the totals' memory is freed
+IDLE_TIMEOUT = 36 * 3600.0
+"""Seconds without a refresh, after which the totals' memory is freed. They outlast the day between two backups."""
 
 
 @dataclass(slots=True)

@@ -101,7 +101,12 @@ async def temporary_nats(options: BrokerOptions, run_dir: Path) -> AsyncIterator
 
 
 async def restore_stream(
-    options: BrokerOptions, path: Path, state: StreamState, progress: ByteProgress = lambda *_: None
+    options: BrokerOptions,
+    path: Path,
+    state: StreamState,
+    progress: ByteProgress = lambda *_: None,
+    *,
+    is_trial: bool = False,
 ) -> StreamState:
     """Restore the snapshot at `path` into a new store and return the stream's state.
 
@@ -109,7 +114,7 @@ async def restore_stream(
     """
     options.store_dir.mkdir(mode=0o700)
     async with temporary_nats(options, options.run_dir) as temporary:
-        return await snapshot.load(temporary.conns, path, state, options, progress=progress)
+        return await snapshot.load(temporary.conns, path, state, options, is_trial=is_trial, progress=progress)
 
 
 async def trial_restore(
@@ -124,7 +129,8 @@ async def trial_restore(
     directory = path.with_name("test-restore")
     directory.mkdir(mode=0o700)
     try:
-        return await restore_stream(BrokerOptions(directory, port=0, binary=executable), path, state, progress)
+        options = BrokerOptions(directory, port=0, binary=executable)
+        return await restore_stream(options, path, state, progress, is_trial=True)
     finally:
         await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 

@@ -28,7 +28,7 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections, parse_minor_version
 from unibus.server.services.interfaces import ByteProgress, StreamState
 
-CHUNK_BYTES = 128 * 1024
+CHUNK_BYTES = 512 * 1024  # half of nats-server's `max_payload`
 CHUNK_TIMEOUT = 60.0
 """Seconds to wait for a chunk, or for its acknowledgement."""
 RESTORE_TIMEOUT = RECOVERY_TIMEOUT
@@ -89,12 +89,14 @@ async def load(
     options: BrokerOptions,
     *,
     subject: str = STORED,
+    is_trial: bool = False,
     progress: ByteProgress = lambda *_: None,
 ) -> StreamState:
     """Create the stream from a snapshot and return its state. Its settings come from `options`, not the snapshot.
 
     `state` is the stream's state when `save` started. Only messages deleted since then may be missing. The new
-    stream listens on `subject`. If `state` has `floors`, the frames below them are purged.
+    stream listens on `subject`. If `state` has `floors`, the frames below them are purged. With `is_trial`, the
+    stream is faster to write, and only fit to be discarded.
 
     Raises:
         BackupInvalidError: The snapshot is unreadable, contains anything besides messages, or does not match `state`.
@@ -103,10 +105,7 @@ async def load(
         BrokerUnavailableError: The import was interrupted.
     """
     is_archive = await asyncio.to_thread(_check, path, state, conns.core.server_info["version"])
-    replicas = options.cluster.replicas if options.cluster else 1
-    config = rooms_stream.build_config(
-        options.max_payload, replicas, allow_batches=options.is_standalone, allow_direct=options.external is None
-    )
+    config = _build_config(options, is_trial=is_trial)
     request = {
         "config": rooms_stream.with_numbering({**config, "subjects": [subject]}, state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
@@ -141,6 +140,15 @@ async def load(
         return actual
     await purged_frames.finish_purges(conns, state.floors)
     return await current_state(conns) or actual
+
+
+def _build_config(options: BrokerOptions, *, is_trial: bool) -> dict[str, object]:
+    if is_trial:  # in its default mode, nats-server makes one system call for each frame
+        return rooms_stream.build_config(options.max_payload, allow_direct=True) | {"persist_mode": "async"}
+    replicas = options.cluster.replicas if options.cluster else 1
+    return rooms_stream.build_config(
+        options.max_payload, replicas, allow_batches=options.is_standalone, allow_direct=options.external is None
+    )
 
 
 def _check(path: Path, state: StreamState, nats_version: str) -> bool:

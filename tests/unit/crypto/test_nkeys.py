@@ -1,5 +1,8 @@
 """NATS nkey encoding and Ed25519 signatures."""
 
+import subprocess
+import sys
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from hypothesis import given
@@ -187,3 +190,9 @@ def test_sign_nonce_is_not_a_signing_oracle() -> None:
     for challenge in (signing_input, b"", b"a.b", b"a\n", b'"@method": GET', b"a" * 65, b"\0\0\0\x0funibus frame v1"):
         with pytest.raises(InvalidInputError, match="not a nonce"):
             ada.signing.sign_nonce(challenge)
+
+
+def test_signing_works_if_all_imports_are_lazy() -> None:
+    code = "from unibus.crypto.identity import IdentityKeys; IdentityKeys.from_secret(bytes(32)).signing.sign(b'')"
+    result = subprocess.run([sys.executable, "-X", "lazy_imports=all", "-c", code], capture_output=True, check=False)
+    assert (result.returncode, result.stderr) == (0, b"")

@@ -13,9 +13,9 @@ from unibus.client._config.profiles import (
     save_profile,
     use_profile,
 )
-from unibus.client.setup.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
-from unibus.client.setup.rollback import RolledBackLog, UndoneChange, accept_rollback
 from unibus.crypto.identity import Identity
+lazy from unibus.client.setup.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
+lazy from unibus.client.setup.rollback import RolledBackLog, UndoneChange, accept_rollback
 
 __all__ = [
     "Enrollment",

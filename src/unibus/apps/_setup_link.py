@@ -11,10 +11,10 @@ from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import ServerLayout
 from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
-from unibus.apps.pager.phones.pairing import Pairings
 from unibus.client._config.profiles import draft_profile
 from unibus.errors import KeyStoreError, NotFoundError
 from unibus.profiles import resolve_profile
+lazy from unibus.apps.pager.phones.pairing import Pairings
 
 LINK_LIFETIME = 3600  # seconds
 _FORMAT = FileFormat("setup file", "an unfinished first run must be finished with commands")

@@ -1,6 +1,8 @@
 """The decisions of `unibus serve` that need no process."""
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -149,3 +151,13 @@ def test_node_may_start_for_longer_than_its_store_may_recover(tmp_path: Path) ->
     layout = ServerLayout.load({"HOME": str(tmp_path)})
     settings = Settings(choose_address(None, None, None, layout), layout, "ada", True, (), None, {}, layout.root)
     assert components.describe_node(settings).start_timeout > RECOVERY_TIMEOUT
+
+
+def test_supervisor_imports_neither_the_client_nor_the_pager() -> None:
+    code = """
+import sys, unibus.cli.serve, unibus.ops.serve.server, unibus.server.daemon.config.proxy
+print(*sys.modules)
+"""
+    modules = set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
+    assert "unibus.ops.serve.backups" in modules
+    assert not modules & {"unibus.client.client", "unibus.apps.pager", "markdown_it", "structlog"}

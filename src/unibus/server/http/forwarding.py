@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler, Middleware
-from structlog.stdlib import BoundLogger
+lazy from structlog.stdlib import BoundLogger
 
 from unibus._util.addresses import try_parse_ip
-from unibus.model.api.health import Health
+lazy from unibus.model.api.health import Health
 
 PUBLIC_URL = web.RequestKey("public_url", str)
 IS_FORWARDED = web.RequestKey("is_forwarded", bool)

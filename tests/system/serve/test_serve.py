@@ -59,7 +59,7 @@ def test_existing_bus_is_served_without_a_link(household: Household) -> None:
     assert "#" not in server.log  # neither a link for the first run, nor the local interface's
     assert b"data-paired" in server.request("GET", "/").body
     assert server.request("GET", "/api/launch", Origin=server.origin, X_Requested_With="unibus").status == 401
-    for path in ("/metrics", "/bus/metrics", "/bus/"):
+    for path in ("/metrics", "/metrics/", "/bus/metrics", "/bus/"):
         assert server.request("GET", path).status == 404
     assert server.shell.run_ok("--url", server.origin, "health", "--brief") == "ok\n"
 

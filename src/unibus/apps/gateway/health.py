@@ -184,7 +184,9 @@ class HealthMonitor:
             report["reason_codes"] = reasons
         return web.json_response(report, status=503)
 
-    async def _report_metrics(self, _request: web.Request) -> web.Response:
+    async def _report_metrics(self, request: web.Request) -> web.Response:
+        if self._server_origin and hdrs.X_FORWARDED_FOR in request.headers:  # which a whole server's proxy always adds
+            raise web.HTTPNotFound
         reasons = await self._list_reasons()
         name = "unibus_gateway_unhealthy"
         lines = [f"# HELP {name} Whether /v1/health fails for this reason.", f"# TYPE {name} gauge"]

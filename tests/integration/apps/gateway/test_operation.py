@@ -98,6 +98,17 @@ async def test_token_stops_while_its_user_is_locked(app_bus: AppBus) -> None:
             assert "who is locked" in await (await http.get("/ops/auth")).text()
 
 
+async def test_a_whole_server_shows_its_metrics_only_on_its_own_machine(app_bus: AppBus) -> None:
+    proxied = {"X-Forwarded-For": "198.51.100.7"}
+    async with serve_gateway(app_bus, "", server_origin="https://home.example") as http:
+        for path in ("/metrics", "/metrics/", "/metrics//", "/%6detrics"):
+            url = URL(path, encoded=True)
+            assert (await http.get(url)).status == 200, path
+            assert (await http.get(url, headers=proxied)).status == 404, path
+    async with serve_gateway(app_bus, "") as http:
+        assert (await http.get("/metrics", headers=proxied)).status == 200
+
+
 async def test_health_gives_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

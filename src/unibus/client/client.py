@@ -38,6 +38,8 @@ lazy from unibus.client._admin.admin import Admin
 lazy from unibus.client._membership.devices import Devices
 lazy from unibus.client._membership.events import Event, EventStream
 
+SEND_TIMEOUT_AFTER_FAILURE = 5.0  # seconds; a failing program's last message is often its alert
+
 
 class Client:
     """A connection to a bus as one identity. Create it with `connect`.
@@ -296,7 +298,8 @@ async def connect(
 
     Yields:
         The client. Leaving the block stores the messages of `Room.send_nowait`, or raises their error, and then closes
-        the client. After an exception or a cancellation, the client closes at once, and logs what may be lost.
+        the client. After an exception, the client waits up to five seconds for those messages, logs any loss, and lets
+        the exception continue. Ctrl-C and a cancellation skip the wait.
 
     Raises:
         UnavailableError: No node responded in time.
@@ -334,11 +337,10 @@ async def connect(
             client = Client(context, sessions, settings.ca, send_timeout, bot=bot)
             try:
                 yield client
-            except SystemExit as error:
-                if is_normal_exit(error):
-                    await finish_sending(client)
+            except BaseException as error:
+                await finish_sending(client, error)
                 raise
-            await finish_sending(client)
+            await finish_sending(client, None)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:
@@ -424,13 +426,18 @@ async def _open_replica(api: ControlApi, trust_store: TrustStore, bus_id: str, i
     return replica
 
 
-def is_normal_exit(error: BaseException | None) -> bool:
-    """Return whether a block that ends with `error` has succeeded, so that its queued messages must be stored."""
+def _is_normal_exit(error: BaseException | None) -> bool:
     return error is None or (isinstance(error, SystemExit) and not error.code)
 
 
-async def finish_sending(client: Client) -> None:
-    """Store the messages that nobody is awaiting, and raise the first failure that their sender has not seen."""
+async def finish_sending(client: Client, error: BaseException | None) -> None:
+    """Store the messages that nobody is awaiting, at the end of a block that has raised `error`, if any.
+
+    If the block has succeeded, raise the first failure that a message's sender has not seen.
+    """
+    if not _is_normal_exit(error):
+        await finish_sending_at_exit(client, error)
+        return
     outboxes = _list_outboxes(client)
     for outbox in outboxes:
         await outbox.wait_for_unattended()
@@ -438,10 +445,15 @@ async def finish_sending(client: Client) -> None:
         outbox.raise_unnoticed_error()
 
 
-async def finish_sending_at_exit(client: Client) -> None:
-    """Wait for the messages that nobody is awaiting, for at most `send_timeout`. Closing then logs any loss."""
+async def finish_sending_at_exit(client: Client, error: BaseException | None) -> None:
+    """Wait a limited time for the messages that nobody is awaiting. Closing then logs any loss."""
+    if isinstance(error, KeyboardInterrupt | asyncio.CancelledError):
+        return
+    timeout = client._send_timeout  # noqa: SLF001 - same module
+    if not _is_normal_exit(error):
+        timeout = min(timeout, SEND_TIMEOUT_AFTER_FAILURE)
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(client._send_timeout):  # noqa: SLF001 - same module
+        async with asyncio.timeout(timeout):
             for outbox in _list_outboxes(client):
                 await outbox.wait_for_unattended()
 

@@ -11,7 +11,7 @@ from typing import Any
 from weakref import WeakSet
 
 from unibus._util.tasks import cancel_tasks, check_loop, retrieve_exception
-from unibus.client.client import Client, connect, finish_sending, finish_sending_at_exit, is_normal_exit
+from unibus.client.client import Client, connect, finish_sending, finish_sending_at_exit
 from unibus.client.room import Room
 from unibus.errors import InvalidInputError
 
@@ -38,13 +38,13 @@ class _Connection:
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()  # from here on, the client reconnects by itself
             # The end of `asyncio.run` cancels every task. If its main function has failed, that error is being handled.
-            if not self.is_released and is_normal_exit(sys.exception()):
-                await finish_sending_at_exit(client)
+            if not self.is_released:
+                await finish_sending_at_exit(client, sys.exception())
             raise asyncio.CancelledError
 
-    async def finish_sending(self) -> None:
+    async def finish_sending(self, error: BaseException | None) -> None:
         if self._opened.done():
-            await finish_sending(self._opened.result())
+            await finish_sending(self._opened.result(), error)
 
     async def wait_open(self) -> Client:
         if not self._opened.done():
@@ -103,16 +103,15 @@ class LazyClient:
 
         The next use connects again. The end of `asyncio.run` disconnects too, after waiting at most `send_timeout`.
         """
-        await self._disconnect(wait=is_normal_exit(sys.exception()))
+        await self._disconnect(sys.exception())
 
-    async def _disconnect(self, *, wait: bool) -> None:
+    async def _disconnect(self, error: BaseException | None) -> None:
         if (connection := self._find_connection()) is None:
             return
         del self._connections[os.getpid()]
         connection.is_released = True
         try:
-            if wait:
-                await connection.finish_sending()
+            await connection.finish_sending(error)
         finally:
             await cancel_tasks(connection.task)
 

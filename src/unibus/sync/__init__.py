@@ -33,13 +33,13 @@ from unibus._util.tasks import cancel_tasks
 from unibus.client._bots.handlers import call_in_thread
 from unibus.client._logs.listing import InvalidRoomHandler
 from unibus.client._queues.job import copy_message, message_values
-from unibus.client.client import abort_sending, finish_sending, finish_sending_at_exit, is_normal_exit
+from unibus.client.client import abort_sending, finish_sending, finish_sending_at_exit
 from unibus.client.messages import Payload, SignalPayload, StartPosition
 from unibus.client.room import encode_for, has_deletions, outbox_of
 from unibus.client.spool.spool import spool_totals
 from unibus.errors import InvalidInputError, UnavailableError, VerificationError
 from unibus.model.api.damage import ProgressHandler
-from unibus.sync._loop_thread import ClosedError, Executor, LoopThread
+from unibus.sync._loop_thread import ClosedError, Executor, Finisher, LoopThread
 
 __all__ = [
     "Admin",
@@ -648,17 +648,18 @@ class Client(_Wrapper[unibus.Client]):
     def close(self) -> None:
         """Store the messages of `Room.send_nowait` or raise their error, and then disconnect. Idempotent.
 
-        The calls of other threads fail. While an exception is being handled, the client closes without waiting.
+        The calls of other threads fail. While an exception is being handled, the client waits at most five seconds,
+        and only logs a loss.
         """
         self.__exit__(None, sys.exception(), None)
 
 
-def _close(thread: LoopThread, error: BaseException | None, finish: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """End a client's thread. Unless `error` has ended the caller's work, wait for `finish` first."""
+def _close(thread: LoopThread, error: BaseException | None, finish: Finisher) -> None:
+    """End a client's thread. Unless Ctrl-C has ended the caller's work, wait for `finish` first."""
     try:
-        if is_normal_exit(error) and thread.explain_refusal() is None:
+        if not isinstance(error, KeyboardInterrupt) and thread.explain_refusal() is None:
             with suppress(ClosedError):  # by another thread
-                thread.run(finish())
+                thread.run(finish(error))
     finally:
         thread.close()
 
@@ -687,13 +688,14 @@ class LazyClient:
     def close(self) -> None:
         """Store the queued messages and disconnect, as `Client.close` does. The next use connects again."""
         if self._thread is not None:
-            _close(self._thread, sys.exception(), self._aio.close)
+            _close(self._thread, sys.exception(), self._aio._disconnect)
 
     def _share_thread(self) -> LoopThread:
         with self._locks.setdefault(os.getpid(), threading.Lock()):
             if self._thread is None or self._thread.closed:
                 self._thread = LoopThread()
-                self._thread.stack.push_async_callback(self._aio._disconnect, wait=False)
+                # Whoever ends the thread has waited, and a cancellation does not wait again.
+                self._thread.stack.push_async_callback(self._aio._disconnect, asyncio.CancelledError())
             return self._thread
 
 

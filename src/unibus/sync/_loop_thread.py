@@ -32,6 +32,9 @@ _MAX_PENDING_RECORDS = 1000
 _CLOSED = "this client is closed: connect again"
 _IMPORTING_PID = os.getpid()
 
+type Finisher = Callable[[BaseException | None], Coroutine[Any, Any, None]]
+"""Completes a client's work. It takes the exception that has ended the caller's work, if any."""
+
 _open: set[LoopThread] = set()
 _forks: dict[int, threading.Event] = {}  # by the forking thread; set when its fork is complete
 
@@ -45,7 +48,7 @@ class LoopThread:
 
     Attributes:
         stack: Is unwound in the loop when it closes.
-        before_exit: Is awaited in the loop if the program ends normally while the loop is open.
+        before_exit: Is awaited in the loop if the program ends while the loop is open, unless Ctrl-C has ended it.
         failure: Why the loop could not start, if it could not.
     """
 
@@ -59,7 +62,7 @@ class LoopThread:
         if os.getpid() != _IMPORTING_PID:  # multiprocessing removes the functions that its children inherit
             atexit.register(_close_all)
         self.stack = AsyncExitStack()
-        self.before_exit: Callable[[], Coroutine[Any, Any, None]] | None = None
+        self.before_exit: Finisher | None = None
         self._posted: deque[Callable[[], object]] = deque()
         self._is_wakeup_due = False
         self._pid = os.getpid()
@@ -322,11 +325,11 @@ def _divert(record: logging.LogRecord) -> bool:
 
 @atexit.register  # on import, so that functions which are registered later can still use their clients
 def _close_all() -> None:
-    has_crashed = hasattr(sys, "last_exc") and not hasattr(sys, "ps1")  # an interactive session outlives its errors
+    error = None if hasattr(sys, "ps1") else getattr(sys, "last_exc", None)  # a REPL outlives its errors
     for thread in _open.copy():
         try:
-            if thread.before_exit is not None and not has_crashed:
+            if thread.before_exit is not None and not isinstance(error, KeyboardInterrupt):
                 with suppress(ClosedError):  # the loop has ended, or is the parent's
-                    thread.run(thread.before_exit())
+                    thread.run(thread.before_exit(error))
         finally:
             thread.close()

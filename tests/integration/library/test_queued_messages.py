@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import textwrap
+from contextlib import closing
 
 import pytest
 
@@ -71,11 +72,30 @@ PROGRAMS = {
     """,
 }
 
+FAILING_PROGRAMS = {
+    "sys.exit(1) in async with": """
+        async def main():
+            async with unibus.connect() as client:
+                send(await client.room(ROOM))
+                sys.exit(1)
+        asyncio.run(main())
+    """,
+    "an exception that ends asyncio.run": """
+        async def main():
+            send(await unibus.connect_lazily().room(ROOM))
+            raise ValueError
+        asyncio.run(main())
+    """,
+    "an exception with an open client": "send(unibus.sync.connect().room(ROOM)); raise ValueError",
+}
+
 
 def run_program(environment, room, body):
     source = f"""
 import asyncio, multiprocessing, os, signal, sys, unibus.sync
 ROOM = {room!r}
+def limit_wait_after_failure(seconds):
+    sys.modules["unibus.client.client"].SEND_TIMEOUT_AFTER_FAILURE = seconds
 def send(room):
     for number in range(100):
         room.send_nowait(str(number))
@@ -96,6 +116,43 @@ def test_a_normal_end_stores_them(environment, room, ending):
     result = run_program(environment, room.name, PROGRAMS[ending])
     assert (result.returncode, result.stderr) == (0, "")
     assert [message.text for message in room.messages("start", follow=False)] == NUMBERS
+
+
+@pytest.mark.parametrize("ending", FAILING_PROGRAMS)
+def test_a_failing_program_stores_them(environment, room, ending):
+    result = run_program(environment, room.name, FAILING_PROGRAMS[ending])
+    assert result.returncode == 1
+    assert "may not have been stored" not in result.stderr
+    assert [message.text for message in room.messages("start", follow=False)] == NUMBERS
+
+
+@pytest.mark.parametrize("error", [ValueError("backup failed"), SystemExit(1)])
+@pytest.mark.parametrize("kind", ["with", "lazy"])
+def test_the_blocking_client_stores_them_and_lets_the_exception_continue(bus, room, handle, error, kind):
+    profile = bus.profile(handle)
+    block = sync.connect(profile=profile) if kind == "with" else closing(sync.connect_lazily(profile=profile))
+    with pytest.raises(type(error)) as raised, block as client:  # noqa: PT012 - the block's end is the subject
+        client.room(room.name).send_nowait("last words")
+        raise error
+    assert raised.value is error
+    assert [message.text for message in room.history()] == ["last words"]
+
+
+async def test_a_message_that_fails_too_does_not_replace_the_exception(bus, room, handle, caplog):
+    room.set_role(handle, "reader")
+    with pytest.raises(ValueError, match="backup failed"):  # noqa: PT012 - the block's end is the subject
+        async with unibus.connect(profile=bus.profile(handle)) as client:
+            (await client.room(room.name)).send_nowait("last words")
+            raise ValueError("backup failed")
+    assert "may not have been stored: cannot send" in caplog.text
+
+
+async def test_a_cancellation_does_not_wait(bus, room, handle, caplog):
+    with pytest.raises(asyncio.CancelledError):  # noqa: PT012 - the block's end is the subject
+        async with unibus.connect(profile=bus.profile(handle)) as client:
+            (await client.room(room.name)).send_nowait("lost")
+            raise asyncio.CancelledError
+    assert "may not have been stored: the connection to the bus is closed" in caplog.text
 
 
 async def test_a_failure_that_nobody_has_seen_is_raised(bus, room, handle):
@@ -147,18 +204,20 @@ async def test_a_send_that_has_timed_out_is_not_waited_for(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("send_timeout", "ending", "status"),
+    ("send_timeout", "after_failure", "ending", "status"),
     [
-        (0.5, "", 0),
-        (3600, "raise ValueError", 1),
-        (3600, "os.kill(os.getpid(), signal.SIGINT); signal.pause()", -2),
-        (3600, "with client: raise ValueError", 1),
+        (0.5, 3600, "", 0),
+        (3600, 0.2, "raise ValueError", 1),
+        (3600, 3600, "os.kill(os.getpid(), signal.SIGINT); signal.pause()", -2),
+        (3600, 0.2, "with client: raise ValueError", 1),
+        (3600, 3600, "with client: raise KeyboardInterrupt", -2),
     ],
-    ids=["normal end", "exception", "Ctrl-C", "exception in a block"],
+    ids=["normal end", "exception", "Ctrl-C", "exception in a block", "Ctrl-C in a block"],
 )
-def test_the_end_of_a_program_logs_the_loss(environment, room, send_timeout, ending, status):
+def test_the_end_of_a_program_logs_the_loss(environment, room, send_timeout, after_failure, ending, status):
     body = f"""
         client = unibus.sync.connect(send_timeout={send_timeout})
+        limit_wait_after_failure({after_failure})
         room = client.room(ROOM)
         async def never(*_, **__):
             await asyncio.Event().wait()
@@ -171,13 +230,17 @@ def test_the_end_of_a_program_logs_the_loss(environment, room, send_timeout, end
     assert f"100 messages to room {room.id} may not have been stored" in result.stderr
 
 
-@pytest.mark.parametrize("ending", ["raise ValueError", "signal.raise_signal(signal.SIGINT); await asyncio.sleep(60)"])
-def test_a_failing_asyncio_run_does_not_wait_for_a_lazy_client(environment, room, ending):
+@pytest.mark.parametrize(
+    ("after_failure", "ending"),
+    [(0.2, "raise ValueError"), (3600, "signal.raise_signal(signal.SIGINT); await asyncio.sleep(60)")],
+)
+def test_a_failing_asyncio_run_logs_the_loss_of_a_lazy_client(environment, room, after_failure, ending):
     body = f"""
         async def never(*_, **__):
             await asyncio.Event().wait()
         async def main():
             bus = unibus.connect_lazily(send_timeout=3600)
+            limit_wait_after_failure({after_failure})
             (await bus.client())._context.connections.acquire = never
             send(await bus.room(ROOM))
             {ending}

@@ -30,9 +30,13 @@ from unibus import connect
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 MACHINES = ("db", "web-2", "web-10")
 HOSTILE = {"cpu": "<img src=x onerror=alert(1)>\u202e", "__proto__": 1, "Name": "x" * 5000, "disk": -1.7e308}
-FIND_CUT_READINGS = """() => [...document.querySelectorAll("th.key bdi:last-child, .number span")]
+FIND_CUT_READINGS = """() => [...document.querySelectorAll("th.key bdi:last-child, .reading")]
     .filter((element) => element.scrollWidth > element.clientWidth)
     .map((element) => element.textContent)"""
+READ_VISIBLE_NUMBERS = """() => [...document.querySelectorAll(".reading")].map((reading) => {
+    const isWrapped = reading.firstChild.getBoundingClientRect().top >= reading.getBoundingClientRect().bottom - 1;
+    return isWrapped ? reading.dataset.short : reading.textContent;
+})"""
 
 
 def names(page: Page) -> Locator:
@@ -285,3 +289,16 @@ async def test_a_machine_that_is_also_a_worker_is_not_silent(chat: Chat) -> None
     await press(page, "Latest")
     await expect(row(page, "bob")).to_contain_text("42")
     await expect(row(page, "bob")).not_to_contain_text("No message")
+
+
+async def test_a_number_that_does_not_fit_keeps_its_size(chat: Chat) -> None:
+    page, room = chat
+    await room.send({"a": 123456789012, "b": 1234567.891, "c": "98765432109876", "d": 1.2345e-30, "e": -7, "f": 0})
+    await press(page, "Latest")
+    await expect(row(page, "bob")).to_contain_text("123456789012")
+    await page.set_viewport_size({"width": 1050, "height": 800})
+    assert await page.evaluate(READ_VISIBLE_NUMBERS) == ["123B", "1.23M", "98.8T", "1.2E-30", "-7", "0"]
+    await check_variants(page, "latest-numbers", "Last message")
+    await page.set_viewport_size({"width": 1920, "height": 800})
+    exact = ["123456789012", "1234567.891", "98765432109876", "1.234e-30", "-7", "0"]
+    assert await page.evaluate(READ_VISIBLE_NUMBERS) == exact

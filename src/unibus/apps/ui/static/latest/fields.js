@@ -1,6 +1,8 @@
 // Which of the reports' fields the Latest view shows first, and how. See `FieldView` in views/latest.py.
 const MAX_COLUMNS = 6;
 const MAX_NUMBER_CHARS = 8;
+const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+const SCIENTIFIC = new Intl.NumberFormat("en", { notation: "scientific", maximumSignificantDigits: 2 });
 
 export const findField = (report, key) => report?.fields.find((field) => field.key === key);
 
@@ -49,6 +51,13 @@ export function abbreviateKey(key, keys) {
 export function formatValue({ text, number }) {
   if (number === null || text.length <= MAX_NUMBER_CHARS) return text;
   return text.replace(/^(-?0\.0*\d{1,3}|-?\d+\.\d{1,3})\d*/, (_, start) => start.replace(/(\.\d+?)0+$/, "$1"));
+}
+
+/** Round a number to a few characters that keep its size, such as "123B" or "1.2E-7". */
+export function abbreviateNumber(number) {
+  const size = Math.abs(number);
+  const hasCompactForm = size === 0 || (size >= 0.01 && size < 1e15);
+  return (hasCompactForm ? COMPACT : SCIENTIFIC).format(number);
 }
 
 /** Return what the columns leave out of a report, as text that starts with the readings. */

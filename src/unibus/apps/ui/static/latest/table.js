@@ -3,11 +3,12 @@ import { useMemo, useRef } from "preact/hooks";
 import { html, Icon, memo } from "../common/components.js";
 import { formatExactTime } from "../common/format.js";
 import { RevokedDevice, useRevokedDevice } from "../devices/notices.js";
-import { abbreviateKey, describeRest, findField, formatValue, splitKey } from "./fields.js";
+import { abbreviateKey, abbreviateNumber, describeRest, findField, formatValue, splitKey } from "./fields.js";
 import { arrange, formatAge } from "./layout.js";
 import { measureSilence } from "./silence.js";
 
 const SPARKLINE = { width: 72, height: 16 };
+const WRITTEN_NUMBER = /^-?\d+(\.\d+)?$/; // shell scripts send their numbers as text
 
 function Sparkline({ values }) {
   const { width, height } = SPARKLINE;
@@ -22,13 +23,18 @@ function Sparkline({ values }) {
   </svg>`;
 }
 
+/** Shows `text` if all of it fits, and otherwise the abbreviated `number`: cutting off digits would change its size. */
+const Reading = ({ text, number }) =>
+  html`<span class="reading" data-short=${abbreviateNumber(number)}><span>${text}</span></span>`;
+
 function Cell({ label, field, samples }) {
   if (!field) return html`<td />`;
-  if (field.number === null) return html`<td data-label=${label} title=${field.text}><bdi>${field.text}</bdi></td>`;
+  if (field.number === null && !WRITTEN_NUMBER.test(field.text))
+    return html`<td data-label=${label} title=${field.text}><bdi>${field.text}</bdi></td>`;
   const values = samples.map((sample) => sample.numbers.get(field.key)).filter((value) => value !== undefined);
   return html`
     <td data-label=${label} title=${field.text}>
-      <div class="number"><span>${formatValue(field)}</span>${values.length > 1 && html`<${Sparkline} values=${values} />`}</div>
+      <div class="number"><${Reading} text=${formatValue(field)} number=${field.number ?? Number(field.text)} />${values.length > 1 && html`<${Sparkline} values=${values} />`}</div>
     </td>`;
 }
 

@@ -94,6 +94,7 @@ class Invite:
         inviter: The handle of the admin who created the invite.
         expires_at: When the invite expires.
         host: The origin of the web host that the invite was made for, or None.
+        reserved_handle: The handle that the inviter chose, or None if the invite left that choice to the new user.
     """
 
     id: str
@@ -103,6 +104,7 @@ class Invite:
     inviter: str
     expires_at: datetime
     host: str | None = None
+    reserved_handle: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +151,7 @@ def list_invites(directory: DirectoryState) -> list[Invite]:
             directory.handle_of(entry.inviter),
             UNIX_EPOCH + timedelta(seconds=min(entry.expires, _MAX_EXPIRY)),
             entry.host,
+            entry.handle,
         )
         for entry in directory.invites.values()
         if entry.role != "device"

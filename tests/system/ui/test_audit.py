@@ -1,15 +1,19 @@
 """The Audit log page shows every node's entries, in words."""
 
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from playwright.async_api import Locator, Page, expect
 
 from tests.support.bus import RunningBus
 from tests.support.cluster import open_cluster
+from tests.support.devices import random_identity
 from tests.support.polling import eventually
 from tests.support.ui import account_of
-from tests.system.ui.pages import OpenPage, check_all_variants, press, see, visit
+from tests.system.ui.pages import OpenPage, check_all_variants, check_variants, press, see, visit
+from unibus.client.setup.join import redeem_token
+from unibus.crypto.invites import read_token
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -37,6 +41,29 @@ async def test_entries_name_people_roles_and_rooms(node: RunningBus, open_page: 
     await expect(await search(page, "orders")).to_contain_text(
         ["Delete a message in orders", "Create a room in orders"]
     )
+
+
+async def test_older_pages_say_what_was_done(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    await node.bootstrap()
+    async with node.connect_as("ada") as ada:
+        token = await ada.admin.invite_user()
+        await redeem_token(read_token(token.text), random_identity(), "zoe")
+        room = await ada.create_room("ops")
+        await room.set_retention(max_age=7 * 86400, max_bytes=None)
+        await room.set_retention(max_age=None, max_bytes=10 * 2**20)
+    page = await open_page(account_of("ada", node.url, tmp_path))
+    await see(page, "Welcome to ops")
+    actions = page.locator("tbody td.wide")
+    with mock.patch("unibus.apps.ui.routes.audit.PAGE_SIZE", 3):
+        await visit(page, "Audit log")
+        await expect(actions).to_contain_text(
+            ["maximum age: none, maximum size: 10 MiB", "maximum age: 7d, maximum size: none", "Create a room"]
+        )
+        await check_variants(page, "audit-pages", "Entries 1 to 3 of")
+        await press(page, "Next")
+        await expect(actions).to_contain_text(["Join the bus", "Create an invite for anyone"])
+        await check_variants(page, "audit-last-page", "Entries 4 to 6 of")
+        await expect(await search(page, "retention")).to_have_count(2)  # a new search starts on its first page
 
 
 @pytest.mark.timeout(300)

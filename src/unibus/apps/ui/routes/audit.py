@@ -2,11 +2,13 @@
 
 from operator import attrgetter
 
+from pydantic import Field
+
 from unibus.apps.ui.routes.table import Call, Params, RouteTable
 from unibus.apps.ui.views.audit import AuditEntryView, AuditView, audit_entry_view
 from unibus.client._admin.admin import read_audit_logs
 
-MAX_ENTRIES = 200
+PAGE_SIZE = 200  # entries
 routes = RouteTable()
 
 
@@ -14,6 +16,7 @@ class _Filter(Params, str_strip_whitespace=True, str_to_lower=True):
     actor: str = ""
     text: str = ""
     outcome: str = ""
+    first: int = Field(0, ge=0)
 
     def matches(self, entry: AuditEntryView) -> bool:
         action = f"{entry.description} {entry.action} {entry.target} {entry.room} {entry.details}"
@@ -31,7 +34,8 @@ async def _search_audit_logs(call: Call, params: _Filter) -> AuditView:
         directory = admin.directory
         views = (audit_entry_view(page.node, entry, directory) for entry in page.entries)
         matches = list(filter(params.matches, views))
-        newest = sorted([*newest, *matches], key=attrgetter("at", "number"), reverse=True)[:MAX_ENTRIES]
+        newest = sorted([*newest, *matches], key=attrgetter("at", "number"), reverse=True)[: params.first + PAGE_SIZE]
         nodes.add(page.node)
         total += len(matches)
-    return AuditView(entries=newest, total=total, nodes=sorted(nodes))
+    entries = newest[params.first :]
+    return AuditView(entries=entries, first=params.first, page_size=PAGE_SIZE, total=total, nodes=sorted(nodes))

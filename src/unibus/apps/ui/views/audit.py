@@ -1,8 +1,10 @@
 """The audit log, in words and names instead of codes and keys."""
 
+from unibus._util.durations import format_period
 from unibus.admin import AuditEntry, DirectorySnapshot
 from unibus.apps._rendering.summary import one_line
 from unibus.apps.ui.views import View
+from unibus.model.sizes import format_size
 
 _DESCRIPTIONS = {
     "blob.delete": "Delete a file",
@@ -36,6 +38,7 @@ _DESCRIPTIONS = {
     "user.revoke": "Revoke a user",
     "user.role": "Change a user's role",
 }
+_LIMITS = {"max_age": ("maximum age", format_period), "max_bytes": ("maximum size", format_size)}
 
 
 class AuditEntryView(View):
@@ -63,9 +66,17 @@ class AuditEntryView(View):
 
 
 class AuditView(View):
-    """The newest matching entries, the number of all matches, and the nodes whose logs were searched."""
+    """A page of the matching entries, newest first.
+
+    Attributes:
+        first: How many matches precede this page.
+        total: The number of all matches.
+        nodes: The nodes whose logs were searched.
+    """
 
     entries: list[AuditEntryView]
+    first: int
+    page_size: int
     total: int
     nodes: list[str]
 
@@ -74,10 +85,13 @@ def audit_entry_view(node: str, entry: AuditEntry, directory: DirectorySnapshot)
     """Describe an entry of a node's log."""
     details = {name: _label(directory, str(value)) for name, value in entry.details.items()}
     details.pop("room_name", None)  # its text must not pass for a key
+    for name, (label, format_limit) in _LIMITS.items():
+        if limit := details.pop(name, None):
+            details[label] = format_limit(int(limit)) if limit.isdecimal() else limit
     signer = details.pop("by", "")
     devices = details.pop("device", "")
     target = _label(directory, entry.target or (entry.actor if devices else ""))
-    if entry.target in directory.invites:  # the label has both
+    if entry.action == "invite.create" and entry.target in directory.invites:  # the label has both
         details.pop("handle", None)
         details.pop("role", None)
     return AuditEntryView(
@@ -103,7 +117,7 @@ def _label(directory: DirectorySnapshot, value: str) -> str:
     if device := directory.devices.get(value):
         return f"{directory.users[device.user_id].handle}/{device.name}"
     if invite := directory.invites.get(value):
-        return f"for {invite.handle or 'anyone'} as {invite.role} (invite {value[:8]}… by {invite.inviter})"
+        return f"for {invite.reserved_handle or 'anyone'} as {invite.role} (invite {value[:8]}… by {invite.inviter})"
     if handle := directory.device_invites.get(value):
         return f"device token {value[:8]}… by {handle}"
     return value

@@ -268,6 +268,7 @@ class MembershipService:
             handle=getattr(record.body, "handle", None),
             role=getattr(record.body, "role", None),
             **_audit_devices(record, self._cache.directory),
+            **_audit_limits(record),
         )
 
     def _hold_space(
@@ -540,6 +541,14 @@ def _audit_devices(record: Record, directory: Directory) -> dict[str, str | None
     elif isinstance(body, DeviceRevoke | UserLock):
         details["device"] = ",".join(directory.devices[DeviceId(key)].name for key in body.devices)
     return details
+
+
+def _audit_limits(record: Record) -> dict[str, str | int]:
+    """Return the audit details of a change of retention, in seconds and bytes."""
+    body = record.body
+    if not isinstance(body, RoomRetention):
+        return {}
+    return {"max_age": body.seconds or "none", "max_bytes": body.bytes or "none"}
 
 
 def _directory_conflict(directory: Directory) -> HeadConflictError:

@@ -25,6 +25,7 @@ import {
   plural,
 } from "../common/format.js";
 import { useFreshResource } from "../common/freshness.js";
+import { Pages } from "../common/paging.js";
 
 const HEALTH_INTERVAL_MS = 2000;
 const BACKUP_INTERVAL_MS = 10_000;
@@ -32,7 +33,7 @@ const STORAGE_INTERVAL_MS = 30_000;
 const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
 const REPLICA_TONES = { intact: "good", rebuilding: "warn", damaged: "bad" };
 
-const AuditEntries = ({ entries, total, nodes }) =>
+const AuditEntries = ({ entries, first, page_size, total, nodes, onPage }) =>
   total
     ? html`
     <${Table} label="Audit entries" columns=${["Time", "Actor", "Action", "Outcome", "From"]}>
@@ -50,7 +51,8 @@ const AuditEntries = ({ entries, total, nodes }) =>
         </tr>`,
       )}
     <//>
-    <small>Showing the newest ${entries.length} of ${total}, from ${nodes.join(", ")}.</small>`
+    <${Pages} label="Entries" first=${first} size=${page_size} total=${total} onPage=${onPage} />
+    <small>Showing the newest entries first, from ${nodes.join(", ")}.</small>`
     : html`<${Empty} icon="scroll-text" title="No matching entries"><p>The entries of ${nodes.join(", ")} were searched. Try fewer filters.</p><//>`;
 
 export function Audit() {
@@ -61,12 +63,12 @@ export function Audit() {
       <${IconButton} icon="refresh-cw" label="Refresh" onClick=${resource.reload} />
     <//>
     <div class="page">
-      <div class="tiles" onChange=${({ target }) => setFilters({ ...filters, [target.name]: target.value })}>
+      <div class="tiles" onChange=${({ target }) => setFilters({ ...filters, [target.name]: target.value, first: "0" })}>
         <${Field} label="Actor" name="actor" placeholder="Anyone" />
         <${Field} label="Contains" name="text" placeholder="Action, person, room or address" />
         <${Select} label="Outcome" name="outcome" options=${{ "": "Any", ok: "Succeeded", rejected: "Rejected" }} />
       </div>
-      <${Loaded} resource=${resource}>${AuditEntries}<//>
+      <${Loaded} resource=${resource}>${(data) => html`<${AuditEntries} ...${data} onPage=${(first) => setFilters({ ...filters, first })} />`}<//>
     </div>`;
 }
 

@@ -228,6 +228,24 @@ class Remedy(Enum):
         needs_computer=True,
     )
 
+    # Sources, which the terminal calls tokens
+    CORRECT_SOURCE_NAME = Wording(
+        terminal="{failure}: use printable characters",
+        page="enter a name for the source, with only visible characters",
+    )
+    CHOOSE_SOURCE_NAME = Wording(
+        terminal="{failure}: choose another name, or revoke the existing token",
+        page="a source called {name!r} exists: choose another name, or revoke the existing source",
+    )
+    LIST_SOURCES = Wording(
+        terminal="{failure}: see unibus gateway token list",
+        page="there is no source called {name!r}: see Status",
+    )
+    SET_SCHEDULE = Wording(
+        terminal="{failure}: run unibus gateway token expect NAME DURATION",
+        page="the source {name!r} has no check: choose Schedule first",
+    )
+
     # Rooms
     CORRECT_ROOM_NAME = Wording(
         terminal="a room name must be 1 to {limit} printable characters (Unicode NFC) "

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Locator, Page, expect
 
+from tests.support.polling import eventually
 from tests.support.server import Server
-from tests.system.ui.pages import check_all_variants, press, see, submit, visit
+from tests.system.ui.pages import check_all_variants, check_variants, press, see, submit, visit
 from tests.system.ui.test_first_run import receive_test_alert, set_up, start
 from tests.system.ui.test_phone import PHONE, STORY_TIMEOUT, tap
 
@@ -68,3 +69,30 @@ async def test_a_frozen_gateway_fails_a_sources_test_and_the_self_test(tmp_path:
         finally:
             server.signal("gateway", signal.SIGCONT)
         await check_all_variants(page, "source-test-failed", "so no message of this source can arrive")
+
+
+@pytest.mark.slow
+async def test_an_archived_room_fails_the_self_test_until_its_source_is_revoked(tmp_path: Path) -> None:
+    server = Server(tmp_path)
+    async with start(server) as (setup_link, visitors):
+        page = await visitors.open(setup_link)
+        await set_up(page)
+        await receive_test_alert(page, server, visitors)
+        await visit(page, "alerts")
+        await press(page, "Room details", "Archive the room")
+        await submit(page, "Archive")
+        await eventually(lambda: server.request("GET", "/healthz").status == 503)
+        async with page.expect_response("**/api/server") as response:
+            await visit(page, "Server")
+        assert (await (await response.value).json())["Self-test"]["value"] == "Failing"
+        await check_variants(page, "server-lost-room", "see Status and Needs attention")
+
+        await visit(page, "Status")
+        await page.locator(".source-name a").first.click()
+        await press(page, "Revoke…")
+        await submit(page, "Revoke")
+        await eventually(lambda: server.request("GET", "/healthz").status == 200)
+        await visit(page, "Server")
+        await see(page, "Last backup")
+        await see(page, "Self-test")
+        await expect(page.get_by_text("Failing")).to_have_count(0)

@@ -20,12 +20,14 @@ class SourceKind:
         hint: Where the settings go.
         settings: Templates by label. `list_settings` names their variables.
         use: Whether it publishes with its token, reads with it, or only requests its ping URL.
+        urgency: Says how its alerts become urgent.
     """
 
     title: str
     hint: str
     settings: Mapping[str, str]
     use: Literal["write", "read", "ping"] = "write"
+    urgency: str = "To make an alert urgent, have the program send it with priority 5, also called max or urgent."
 
 
 _ALERTMANAGER = """\
@@ -58,50 +60,71 @@ alerting:
       send-on-resolved: true"""
 _NETDATA = 'SEND_NTFY="YES"\nDEFAULT_RECIPIENT_NTFY="$url/$topic"\nNTFY_ACCESS_TOKEN="$token"'
 _NTFY = {"Server URL": "$url", "Topic": "$topic", "Access token": "$token"}
+_URGENT_BY_CHECK = "A missed or failed run opens an urgent alert."
+_URGENT_BY_LABEL = "To make an alert urgent, give its rule the label severity with the value critical."
+_URGENT_BY_URL = "To make every message urgent, add &priority=5 to the URL."
+_URGENT_BY_SETTING = "The priority in these settings makes each alert urgent."
 
 KINDS = {
     "curl": SourceKind(
         "curl or a script",
         "Run this to send a message.",
         {"Command": 'echo "Authorization: Bearer $token" | curl -fsS -H @- -d "disk full" $url/$topic'},
+        urgency='To make an alert urgent, add -H "Priority: urgent".',
     ),
     "cron": SourceKind(
         "Cron job",
         "Run this right after the job. It reports the job's exit status.",
         {"Command": "curl -fsS --retry 8 --retry-connrefused -o /dev/null $ping_url/$$?"},
         use="ping",
+        urgency=_URGENT_BY_CHECK,
     ),
     "runitor": SourceKind(
         "runitor",
         "Put this before the job's command. A failure arrives with the end of its output.",
         {"Command": "HC_API_URL=$url$ping_path CHECK_UUID=$ping_secret runitor --"},
         use="ping",
+        urgency=_URGENT_BY_CHECK,
     ),
     "alertmanager": SourceKind(
-        "Alertmanager", "Add this receiver, and name it in a route.", {"alertmanager.yml": _ALERTMANAGER}
+        "Alertmanager",
+        "Add this receiver, and name it in a route.",
+        {"alertmanager.yml": _ALERTMANAGER},
+        urgency=_URGENT_BY_LABEL,
     ),
     "watchdog": SourceKind(
         "Alertmanager's Watchdog",
         "Add this for a rule named Watchdog that always fires. It pings about every two minutes.",
         {"alertmanager.yml": _WATCHDOG},
         use="ping",
+        urgency="If the pings stop, an urgent alert opens.",
     ),
     "apprise": SourceKind(
         "Apprise",
         "The type failure opens an alert, and success with the same title resolves it.",
         {"URL": "ntfy$s://$token@$host/$topic?priority=max"},
+        urgency=_URGENT_BY_SETTING,
     ),
     "beszel": SourceKind(
         "Beszel", "Add this under Settings, Notifications.", {"URL": "ntfy://:$token@$host/$topic?scheme=http$s"}
     ),
-    "gatus": SourceKind("Gatus", "Add this, and give each endpoint an alert of type ntfy.", {"config.yaml": _GATUS}),
+    "gatus": SourceKind(
+        "Gatus",
+        "Add this, and give each endpoint an alert of type ntfy.",
+        {"config.yaml": _GATUS},
+        urgency=_URGENT_BY_SETTING,
+    ),
     "github": SourceKind(
-        "GitHub", "Add a webhook to the repository.", {"Payload URL": "$url/$topic?template=github&token=$token"}
+        "GitHub",
+        "Add a webhook to the repository.",
+        {"Payload URL": "$url/$topic?template=github&token=$token"},
+        urgency=_URGENT_BY_URL,
     ),
     "grafana": SourceKind(
         "Grafana",
         "Add a contact point of type Webhook.",
         {"URL": "$url/$topic/grafana", "Credentials of the Authorization header": "$token"},
+        urgency=_URGENT_BY_LABEL,
     ),
     "healthchecks": SourceKind("Healthchecks", "Add the ntfy integration, for both down and up events.", _NTFY),
     "home-assistant": SourceKind(
@@ -111,7 +134,10 @@ KINDS = {
     ),
     "netdata": SourceKind("Netdata", "Add these lines.", {"health_alarm_notify.conf": _NETDATA}),
     "gotify": SourceKind(
-        "Proxmox, or another Gotify client", "Add a target of type Gotify.", {"Server URL": "$url", "Token": "$token"}
+        "Proxmox, or another Gotify client",
+        "Add a target of type Gotify.",
+        {"Server URL": "$url", "Token": "$token"},
+        urgency="To make an alert urgent, have the program send it with priority 10.",
     ),
     "sonarr": SourceKind(
         "Sonarr or Radarr", "Under Connect, add ntfy.sh with On Health Issue and On Health Restored.", _NTFY
@@ -123,18 +149,21 @@ KINDS = {
             "Post URL": "$url/$topic?template=uptime-kuma",
             "Additional Headers": '{"Authorization": "Bearer $token"}',
         },
+        urgency="A monitor that goes down opens an urgent alert.",
     ),
     "ntfy": SourceKind("Another ntfy client", "Choose ntfy in the program's settings.", _NTFY),
     "slack": SourceKind(
         "Slack-compatible webhook",
         "Choose Slack in the program's settings.",
         {"Webhook URL": "$url/$topic/slack?token=$token"},
+        urgency=_URGENT_BY_URL,
     ),
     "ntfy-app": SourceKind(
         "The ntfy app, to read the room",
         "Add a user for this server, and subscribe to the topic.",
         {"Server URL": "$url", "Username": "$name", "Password": "$token", "Topic": "$topic"},
         use="read",
+        urgency="",
     ),
 }
 

@@ -37,6 +37,7 @@ from unibus.errors import (
     NotFoundError,
     UnavailableError,
 )
+from unibus.errors._remedies import Advice, Remedy
 from unibus.model.paging import MAX_PERIOD
 
 DEFAULT_URL = f"http://127.0.0.1:{ServerPorts().gateway}"
@@ -142,10 +143,7 @@ class LocalGateway:
 
     def check_new(self, token: Token) -> None:
         """Raise InvalidInputError if a token's name is taken, or if the server uses its room's path."""
-        if any(other.name == token.name for other in self.tokens.list()):
-            raise InvalidInputError(
-                f"a token called {token.name!r} exists: choose another name, or revoke the existing token"
-            )
+        self.tokens.check_name_is_free(token.name)
         shadowed = sorted(SHADOWED_ROOMS.intersection(token.read | token.write))
         if shadowed and (self.status.load().in_server or self._find_server()):
             raise InvalidInputError(
@@ -233,7 +231,7 @@ class LocalGateway:
         """Return the token with this name, or raise InvalidInputError if it has no check."""
         token = self.tokens.get(name)
         if token.heartbeat is None:
-            raise InvalidInputError(f"token {name!r} has no check: run unibus gateway token expect NAME DURATION")
+            raise InvalidInputError(Advice(f"token {name!r} has no check", Remedy.SET_SCHEDULE, name=name))
         return token
 
     def remove_check(self, name: str) -> None:

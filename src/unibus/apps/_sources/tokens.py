@@ -15,6 +15,7 @@ from unibus._util.versions import FileFormat
 from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps._sources.schedule import Schedule
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
+from unibus.errors._remedies import Advice, Remedy
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
 PING_PREFIX = "pk_"
@@ -167,7 +168,7 @@ async def build_token(
 ) -> Token:
     """Describe a new token, and check that the gateway and the user `handle` are in its rooms."""
     if not (name and name.isprintable()):
-        raise InvalidInputError(f"invalid token name {name!r:.80}: use printable characters")
+        raise InvalidInputError(Advice(f"invalid token name {name!r:.80}", Remedy.CORRECT_SOURCE_NAME))
     user = None if handle is None else client.find_user(handle)
     token = Token(name=name, user=user.id if user else None, handle=user.handle if user else None, kind=kind)
     scopes: dict[Access, Iterable[str]] = {"read": read, "write": write}
@@ -218,7 +219,11 @@ class _Content(BaseModel):
         for digest, token in self.tokens.items():
             if token.name == name:
                 return digest
-        raise NotFoundError(f"there is no token called {name!r}: see unibus gateway token list")
+        raise NotFoundError(Advice(f"there is no token called {name!r}", Remedy.LIST_SOURCES, name=name))
+
+    def check_name_is_free(self, name: str) -> None:
+        if any(token.name == name for token in self.tokens.values()):
+            raise InvalidInputError(Advice(f"a token called {name!r} exists", Remedy.CHOOSE_SOURCE_NAME, name=name))
 
 
 class TokenStore:
@@ -262,14 +267,15 @@ class TokenStore:
         """Return all tokens, by the age of their secrets, oldest first."""
         return list(self._file.load().tokens.values())
 
+    def check_name_is_free(self, name: str) -> None:
+        """Raise InvalidInputError if a token has this name."""
+        self._file.load().check_name_is_free(name)
+
     def add(self, token: Token) -> str:
         """Save a new token and return its secret."""
         secret = _new_token_secret()
         with self._file.edit() as content:
-            if any(other.name == token.name for other in content.tokens.values()):
-                raise InvalidInputError(
-                    f"a token called {token.name!r} exists: choose another name, or revoke the existing token"
-                )
+            content.check_name_is_free(token.name)
             content.tokens[hash_secret(secret)] = token.model_copy(update={"created_at": time.time()})
         return secret
 

@@ -4,6 +4,7 @@ import getpass
 import shlex
 import shutil
 import time
+from dataclasses import replace
 
 from yarl import URL
 
@@ -21,6 +22,7 @@ from unibus.apps.ui.views.operations import BackupView
 from unibus.apps.ui.views.server import TileView, certificate_tile, disk_tile, monitor_tile, self_test_tile
 from unibus.errors import NotFoundError
 
+_ROOM_ADVICE = "Other rooms are not affected. To repair the room or revoke its sources, see Status and Needs attention."
 routes = RouteTable()
 
 
@@ -40,10 +42,13 @@ async def _describe_server(call: Call) -> dict[str, TileView]:
 
 async def _describe_self_test(session: Session) -> TileView:
     failure = session.find_failure(pushes_work=not session.status.phone_problems)
+    has_room_problem = bool(session.status.room_problems)
     if failure is None and session.probes:  # the last probe can be minutes old
-        failure = find_failure(Evidence(server=ServerEvidence(gateway_reasons=await session.probes.ask_gateway())))
-    if failure is None and session.status.room_problems:
-        failure = ROOM_PROBLEM
+        reasons = await session.probes.ask_gateway()
+        failure = find_failure(Evidence(server=ServerEvidence(gateway_reasons=reasons)))
+        has_room_problem |= "room-lost" in (reasons or ())
+    if failure is None and has_room_problem:
+        failure = replace(ROOM_PROBLEM, detail=_ROOM_ADVICE)
     evidence = session.probes.evidence if session.probes and session.has_evidence else None
     age = measure_heartbeat_age(session.feeds.values(), session.own_gateway)
     return self_test_tile(failure, evidence, None if age is None else time.time() - age)

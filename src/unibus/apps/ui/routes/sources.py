@@ -48,7 +48,7 @@ async def _list_next_runs(_call: Call, params: _ScheduleFields) -> list[str]:
 
 
 class _NewSource(_ScheduleFields, str_strip_whitespace=True):
-    name: str = Field(min_length=1, max_length=MAX_SOURCE_CHARS)
+    name: str = Field(max_length=MAX_SOURCE_CHARS)
     room: str
     kind: str
     add_gateway: bool = False  # the user has been told that it can then read the room
@@ -106,7 +106,9 @@ async def _set_schedule(call: Call, params: _NewSchedule) -> SetupView | None:
     schedule = params.to_schedule()
     gateway = _require_gateway(call)
     token = gateway.tokens.get(params.name)
-    _open_room(call, token.first_room_id(), writing=True)
+    room = _open_room(call, token.first_room_id(), writing=False)
+    if schedule or not room.archived:  # nobody can write in an archived room, but its checks must be able to end
+        _require_writable(room)
     # First, because a ping can be stored although sending it fails.
     action = f"ended the check of the source {token.name}"
     if schedule:
@@ -201,6 +203,13 @@ def _open_room(call: Call, room_id: str, *, writing: bool) -> Room:
         raise ForbiddenError("you are not in this source's room: ask a member")
     if feed.room.name.startswith("@"):
         raise InvalidInputError("the gateway cannot join a direct room: choose another")
-    if writing and not feed.room.writable:
-        raise ForbiddenError(f"you cannot write in {feed.room.name}: ask a member who can")
+    if writing:
+        _require_writable(feed.room)
     return feed.room
+
+
+def _require_writable(room: Room) -> None:
+    if room.archived:
+        raise ForbiddenError(f"{room.name} is archived: revoke its sources, and create them again for another room")
+    if not room.writable:
+        raise ForbiddenError(f"you cannot write in {room.name}: ask a member who can")

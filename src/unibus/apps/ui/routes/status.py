@@ -37,7 +37,7 @@ async def _describe_status(call: Call, params: _Filter) -> StatusView:
     status = gateway.status.load()
     sources = [source_view(source, feeds, gateway_user.id, status) for source in visible]
     for source in sources:
-        if problem:
+        if problem and source.state != "archived":  # the room's log says so, whatever the gateway does
             source.state = "unknown"
         if params.name is None:
             source.results = [result for result in source.results if result.outcome != "start"][-STRIP_RESULTS:]

@@ -15,6 +15,7 @@ class SetupView(View):
     """What to enter in a source's program, by label. `local_url` is set if other machines cannot reach the gateway."""
 
     hint: str
+    urgency: str = ""
     settings: dict[str, str]
     local_url: str | None
 
@@ -64,7 +65,7 @@ def setup_view(token: Token, url: str, secret: str, ping_url: str | None) -> Set
     settings = list_settings(kind, token, url, secret, ping_url)
     if ping_url and kind.use != "ping":
         settings["Ping URL, for when it has nothing to send"] = ping_url
-    return SetupView(hint=kind.hint, settings=settings, local_url=if_local(url))
+    return SetupView(hint=kind.hint, urgency=kind.urgency, settings=settings, local_url=if_local(url))
 
 
 def management_view(

@@ -16,8 +16,10 @@ from unibus.apps.pager.rooms.feed import RoomFeed
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.sources import ManagementView
 
-DisplayState = SourceState | Progress | Literal["unknown", "lost", "over_budget", "firing", "quiet"]
-"""A source is "lost" if the gateway cannot write in its room, and "quiet" if it has no check and no open alert."""
+Refusal = Literal["archived", "lost", "over_budget"]
+"""Why the gateway refuses a source's messages. A source is "lost" if the gateway cannot write in its room."""
+DisplayState = SourceState | Progress | Refusal | Literal["unknown", "firing", "quiet", "unchecked"]
+"""A source without a check or an open alert is "quiet", or "unchecked" if it is of a kind that only pings."""
 
 
 class LastMessageView(View):
@@ -117,9 +119,11 @@ def source_view(
     )
 
 
-def _find_refusal(token: Token, feeds: list[RoomFeed], gateway_id: str, status: GatewayStatus) -> DisplayState | None:
+def _find_refusal(token: Token, feeds: list[RoomFeed], gateway_id: str, status: GatewayStatus) -> Refusal | None:
     """Return why the gateway refuses a token's messages to these rooms, if it does."""
     rooms = {feed.room.id: feed.room for feed in feeds}
+    if any(room.archived for room in rooms.values()):
+        return "archived"
     if any(room.id in status.lost_rooms or not room.may_write(gateway_id) for room in rooms.values()):
         return "lost"
     overrun = status.overruns.get(token.name)
@@ -134,11 +138,11 @@ def _choose_state(source: VisibleSource, feeds: list[RoomFeed], open_alerts: int
         return "firing"
     if any(feed.is_failing or feed.key_problem or not feed.state.has_items for feed in feeds):
         return "unknown"  # the room may have an open alert
-    if report.state != "ok":
-        return report.state
-    if source.token.heartbeat is None:
-        return "quiet"
-    return report.progress or "ok"
+    if source.token.heartbeat:
+        return (report.progress or "ok") if report.state == "ok" else report.state
+    if kind_of(source.token).use == "ping":
+        return "unchecked"
+    return "quiet" if report.state == "ok" else report.state
 
 
 def _find_next_run(source: VisibleSource) -> float | None:

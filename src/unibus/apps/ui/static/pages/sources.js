@@ -1,6 +1,6 @@
 // The administrators' controls for sources: the programs that send alerts, each with its own token.
 import { useState } from "preact/hooks";
-import { post } from "../common/api.js";
+import { post, useResource } from "../common/api.js";
 import {
   Badge,
   confirmDanger,
@@ -29,9 +29,10 @@ function Setting({ label, value }) {
     </div>`;
 }
 
-const Setup = ({ hint, settings, local_url }) => html`
+const Setup = ({ hint, urgency, settings, local_url }) => html`
   <p>${hint}</p>
   ${Object.entries(settings).map(([label, value]) => html`<${Setting} label=${label} value=${value} />`)}
+  ${urgency && html`<p>${urgency}</p>`}
   ${local_url && html`<p class="notice warn"><span class="address">${local_url}</span> works only on the gateway’s machine.</p>`}`;
 
 /** A button that stays in its dialog, and says how its request ended. */
@@ -131,21 +132,43 @@ const replaceSecret = ({ name }) =>
   );
 
 const revoke = ({ name }, reload) =>
-  confirmDanger(`Revoke ${name}?`, "Its token stops working at once. This cannot be undone.", "Revoke", async () => {
-    await post("sources/revoke", { name }).finally(reload);
-    location.hash = "/status";
-  });
+  confirmDanger(
+    `Revoke ${name}?`,
+    "Its token stops working at once, and its open alerts are closed. This cannot be undone.",
+    "Revoke",
+    async () => {
+      await post("sources/revoke", { name }).finally(reload);
+      location.hash = "/status";
+    },
+  );
+
+/** Names the sources that stop if the gateway can no longer write in a room. */
+export function StoppingSources({ room }) {
+  const { data, error } = useResource("status");
+  if (error) return html`<${ErrorText} error=${error} />`;
+  if (!data) return html`<p aria-busy="true">Looking for sources…</p>`;
+  if (room.heartbeat)
+    return html`<p class="notice warn">This room will stop paging its members if the gateway stops.</p>`;
+  const names = data.sources.filter((source) => room.id in source.rooms).map((source) => source.name);
+  if (!names.length) return null;
+  return html`
+    <p class="notice warn">
+      Alerts from <strong>${names.join(", ")}</strong> will be refused. An administrator can revoke a source under
+      Status, and create it again for another room.
+    </p>`;
+}
 
 export function SourceControls({ source, reload }) {
   const button = (icon, label, open) =>
     html`<button type="button" class="quiet" onClick=${() => open(source, reload)}><${Icon} icon=${icon} />${label}</button>`;
+  const canSend = source.state !== "archived" || Object.keys(source.rooms).length > 1;
   return html`
     <div class="row source-actions">
-      <${TestButton} name=${source.name} />
-      ${button("clock", "Schedule…", setSchedule)}
-      ${source.schedule && (source.paused_until ? button("bell", "Resume…", resume) : button("bell-off", "Pause…", pause))}
+      ${canSend && html`<${TestButton} name=${source.name} />`}
+      ${canSend && button("clock", "Schedule…", setSchedule)}
+      ${canSend && source.schedule && (source.paused_until ? button("bell", "Resume…", resume) : button("bell-off", "Pause…", pause))}
       ${source.schedule && button("x", "Delete the check…", deleteCheck)}
-      ${button("key-round", "Replace the secret…", replaceSecret)}
+      ${canSend && button("key-round", "Replace the secret…", replaceSecret)}
       ${button("trash", "Revoke…", revoke)}
     </div>`;
 }

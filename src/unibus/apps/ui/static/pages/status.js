@@ -7,6 +7,7 @@ import { createSource, OtherTokens, SourceControls, WatchGateway } from "./sourc
 
 /** In the order of the list. The summary counts sources by `group`. */
 const STATES = {
+  archived: { group: "problem", tone: "bad", label: "Room archived" },
   lost: { group: "problem", tone: "bad", label: "Room lost" },
   failed: { group: "problem", tone: "bad", label: "Failed" },
   overdue: { group: "problem", tone: "bad", label: "Overdue" },
@@ -17,6 +18,7 @@ const STATES = {
   new: { group: "waiting", tone: "", label: "Waiting for its first ping" },
   waiting: { group: "waiting", tone: "", label: "Waiting for its next ping" },
   paused: { group: "paused", tone: "", label: "Paused" },
+  unchecked: { group: "unchecked", tone: "", label: "No check" },
   running: { group: "fine", tone: "info", label: "Running" },
   ok: { group: "fine", tone: "good", label: "OK" },
   quiet: { group: "fine", tone: "", label: "No open alerts" },
@@ -43,7 +45,7 @@ function summarize(sources) {
   const all = plural(sources.length, "source");
   if (count("fine") === sources.length)
     return { tone: "good", title: sources.length === 1 ? "Your source is fine" : `All ${all} are fine` };
-  const groups = ["fine", "waiting", "paused", "unknown"].filter(count);
+  const groups = ["fine", "waiting", "paused", "unchecked", "unknown"].filter(count);
   const detail = groups.map((group) => `${count(group)} ${group}`).join(", ");
   const problems = count("problem");
   if (problems)
@@ -118,6 +120,9 @@ function Overview({ state }) {
 }
 
 function explainState({ state, open_alerts }) {
+  if (state === "archived")
+    return "An archived room takes no alerts. An administrator can revoke this source, and create it again for another room.";
+  if (state === "unchecked") return "Nobody is told if this source stops. A new schedule gives it a new ping URL.";
   if (state === "lost") return "The gateway can no longer write in this source’s room. Ask an owner of the room.";
   if (state === "over_budget")
     return "The gateway has recently refused messages or files. The alert in the room says what to do.";
@@ -144,7 +149,7 @@ function SourceDetails({ data, reload }) {
   const [source] = data.sources;
   if (!source) return html`<${Empty} icon="webhook" title="No such source in your rooms" />`;
   return html`
-    <${Summary} tone=${STATES[source.state].tone} title=${labelOf(source)} detail=${data.problem ?? explainState(source)} />
+    <${Summary} tone=${STATES[source.state].tone} title=${labelOf(source)} detail=${source.state === "unknown" && data.problem ? data.problem : explainState(source)} />
     <div class="card source-facts">
       ${source.schedule && html`<${Strip} results=${source.results} />`}
       <${Facts} ...${source} />

@@ -2,20 +2,11 @@
 import { useState } from "preact/hooks";
 import { SenderAvatar } from "../chat/sender.js";
 import { managesRooms, post, useResource } from "../common/api.js";
-import {
-  Action,
-  confirmDanger,
-  Field,
-  html,
-  IconButton,
-  Loaded,
-  openDialog,
-  SecurityDetails,
-  Select,
-} from "../common/components.js";
+import { Action, Field, html, IconButton, Loaded, openDialog, SecurityDetails, Select } from "../common/components.js";
 import { capitalize, formatPeriod, formatSize } from "../common/format.js";
 import { describeReaders, HostBadge, HostNotice, hasHosts, userLabel } from "../common/hosts.js";
 import { Fingerprints } from "../pages/people.js";
+import { StoppingSources } from "../pages/sources.js";
 
 const ROLES = {
   member: "Member: reads and writes",
@@ -73,12 +64,15 @@ const setRole = (room, member) =>
   });
 
 const remove = (room, member) =>
-  confirmDanger(
-    `Remove ${member.handle}?`,
-    `They lose access at once, and the room gets a new key. They keep what they have already read${member.hosts.length ? ", and so does their host" : ""}.`,
-    "Remove",
-    () => change(room, "remove", { handle: member.user }),
-  );
+  openDialog({
+    title: `Remove ${member.handle}?`,
+    submit: "Remove",
+    danger: true,
+    body: html`
+    <p>They lose access at once, and the room gets a new key. They keep what they have already read${member.hosts.length > 0 && ", and so does their host"}.</p>
+    ${member.gateway && html`<${StoppingSources} room=${room} />`}`,
+    action: () => change(room, "remove", { handle: member.user }),
+  });
 
 const setTopic = (room, topic) =>
   openDialog({
@@ -109,12 +103,15 @@ const rotate = (room) =>
   });
 
 const archive = (room) =>
-  confirmDanger(
-    `Archive ${room.name}?`,
-    "The room becomes read-only for everyone. This cannot be undone.",
-    "Archive",
-    () => change(room, "archive"),
-  );
+  openDialog({
+    title: `Archive ${room.name}?`,
+    submit: "Archive",
+    danger: true,
+    body: html`
+    <p>The room becomes read-only for everyone, including bots, workers and sources. Nobody is reminded of its open alerts. This cannot be undone.</p>
+    <${StoppingSources} room=${room} />`,
+    action: () => change(room, "archive"),
+  });
 
 const leave = (room, others) =>
   openDialog({

@@ -463,7 +463,7 @@ class Worker:
         claim_order = self._follower.claim_order
         if renew or has_results or not plan:  # a claim costs nothing in an update that is sent anyway
             claim_order.stop_waiting()
-        elif not claim_order.take_turn(self._id, _count_jobs(plan), now):
+        elif not claim_order.take_turn(self._id, _count_jobs(plan), now, _find_retry(plan)):
             return None
         self._log_rejections(plan.reject)
         if isinstance(plan, Release):
@@ -490,6 +490,10 @@ class Worker:
 def _count_jobs(plan: Claim | Release) -> int:
     """Return how many free slots of other workers make `plan` needless. One worker's release serves all."""
     return 1 if isinstance(plan, Release) else len(plan.reclaim) + len(plan.claim)
+
+
+def _find_retry(plan: Claim | Release) -> str | None:
+    return plan.reclaim[0][0] if isinstance(plan, Claim) and plan.reclaim else None
 
 
 def _name_done(job: ClaimedJob) -> JobRef:

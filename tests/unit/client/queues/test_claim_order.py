@@ -13,6 +13,7 @@ from unibus.client._queues.claim_order import MAX_WAIT, WAIT_PER_WORKER
 from unibus.client._queues.verdicts import Run
 from unibus.client._queues.worker import JobSteps, Limits, Worker
 from unibus.client.messages import START, Bookmark, encode_message
+from unibus.errors import JobError
 
 LATENCY = 0.002
 PROMPT = WAIT_PER_WORKER / 2  # a job that starts this soon has not waited for any worker
@@ -32,6 +33,7 @@ class Pool:
         self.workers = {}
         self.starts = []  # the worker's log, and the virtual time
         self.job_seconds = 0
+        self.broken = set()
 
     async def start(self, size, concurrency):
         for number in range(size):
@@ -45,6 +47,8 @@ class Pool:
 
     async def _handle(self, log, _job):
         self.starts.append((log, true_time()))
+        if log in self.broken:
+            raise JobError("no disk")
         await asyncio.sleep(self.job_seconds)
 
     async def run_jobs(self, count=1, delay=0):
@@ -135,3 +139,19 @@ def test_dead_workers_delay_only_one_job(simulate, survivor):
         assert max(others) < PROMPT
 
     simulate(story, concurrency=3)
+
+
+@pytest.mark.parametrize("is_burst", [False, True])
+@pytest.mark.parametrize("broken", range(3))
+def test_a_broken_worker_fails_no_job_for_good(simulate, broken, is_burst):
+    async def story(pool):
+        pool.broken.add(list(pool.workers)[broken])
+        pool.job_seconds = 0.1
+        pool.starts.clear()
+        for _ in range(8):
+            pool.room.store("shop", "shop", [encode_message("job", None, None, "q")])
+            await asyncio.sleep(0 if is_burst else 5)
+        await asyncio.sleep(20)
+        assert sum(log not in pool.broken for log, _ in pool.starts) == 8
+
+    simulate(story, size=3)

@@ -107,7 +107,7 @@ class VirtualLog(QueueLog):
     def _report_revoked(self, message):
         pass
 
-    async def send(self, event):
+    async def send(self, event, _precondition=None):
         room = self._room
         if self.is_dead:
             raise UnavailableError("the process is dead")
@@ -156,7 +156,7 @@ class UnawareLog(VirtualLog):
             return None
         return _drop_new_fields(event)
 
-    async def send(self, event):
+    async def send(self, event, _precondition=None):
         return await super().send(_drop_new_fields(event))
 
 

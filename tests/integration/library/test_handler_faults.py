@@ -172,12 +172,12 @@ def test_worker_without_a_free_thread_leaves_jobs_to_the_others(
     updates: list[Update] = []
     send = QueueLog.send
 
-    async def record(log: QueueLog, event: QueueEvent) -> Receipt:
+    async def record(log: QueueLog, event: QueueEvent, precondition=None) -> Receipt:
         if isinstance(event, Update):
             if ending == "repeated claim" and not updates:  # as after a lost acknowledgement
-                await send(log, event)
+                await send(log, event, precondition)
             updates.append(event)
-        return await send(log, event)
+        return await send(log, event, precondition)
 
     def handle(message: sync.Message) -> None:
         calls.append(message.text)

@@ -31,10 +31,10 @@ async def test_of_two_first_starts_only_the_later_stops(open_as, handle, monkeyp
     both_found_nothing = asyncio.Barrier(2)
     send = QueueLog.send
 
-    async def send_together(log, event):
+    async def send_together(log, event, precondition):
         await both_found_nothing.wait()
         monkeypatch.undo()
-        return await send(log, event)
+        return await send(log, event, precondition)
 
     monkeypatch.setattr(QueueLog, "send", send_together)
     results = await asyncio.gather(*map(start_and_stop, queues), return_exceptions=True)

@@ -462,11 +462,11 @@ async def test_retry_omits_a_job_that_was_evicted_meanwhile(
     queue = room.queue("q")
     send = QueueLog.send
 
-    async def fail_another_job_first(log: QueueLog, event: QueueEvent) -> Receipt:
+    async def fail_another_job_first(log: QueueLog, event: QueueEvent, precondition=None) -> Receipt:
         if isinstance(event, Retry):
             await room.send("fail 2")
             await wait_for_jobs(queue, ["failed"] * 2)
-        return await send(log, event)
+        return await send(log, event, precondition)
 
     monkeypatch.setattr(QueueLog, "send", fail_another_job_first)
     async with working(queue, Recorder(), attempts=1):

@@ -54,6 +54,7 @@ class QueueFollower:
 
     def _adopt(self, state: QueueState) -> None:
         self.state = state
+        self.precondition = self._queue.require_history(state)
         self.backlog = Backlog(state.waiting_after)
         self.claim_order = ClaimOrder()
         self.delayed = DelayedJobs(self._queue, state, self._listener.wake)

@@ -4,8 +4,9 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Set
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from datetime import datetime
+from functools import partial
 
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import (
@@ -28,6 +29,7 @@ from unibus.client._queues.state import QueueState
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.reader import Batch, RoomReader
 from unibus.client._room_session import RoomSession
+from unibus.client._sending.outbox import Precondition
 from unibus.client.messages import (
     START,
     Bookmark,
@@ -82,14 +84,41 @@ class QueueLog:
         self._reported_expiry: tuple[int, int] | None = None
         self._room = room
 
-    async def send(self, event: QueueEvent) -> Receipt:
+    async def send(self, event: QueueEvent, precondition: Precondition | None = None) -> Receipt:
+        """Store an event. An event that names positions needs the `precondition` from `require_history`."""
         if isinstance(event, Update | Snapshot):  # updates too, because retention can remove every checkpoint
             event = event.model_copy(update={"workers": sorted(self.workers)})
-        future = self.session.queue_outbox.enqueue(encode_event(self.name, event))
+        outbox = self.session.queue_outbox
+        data = encode_event(self.name, event)
+        future = outbox.enqueue(data) if precondition is None else outbox.enqueue_if(data, precondition)
         try:
             return await future
         finally:
             future.withdraw()
+
+    def require_history(self, state: QueueState) -> Precondition:
+        """Return the precondition that the bus has all messages that `state` has applied.
+
+        After a restore, an event that was planned on the lost messages would move the cursor past restored jobs.
+        """
+        return Precondition(partial(self._check_history, state))
+
+    async def _check_history(self, state: QueueState) -> None:
+        frame = state.last_frame
+        if not frame.sequence:
+            return
+        rejections: list[RejectedFrame] = []
+        start = Bookmark(Position(frame.sequence, -1), frame)
+        async with aclosing(self.read(start, on_rejected=rejections.append)) as frames:
+            await anext(frames)
+        if not any(isinstance(rejection.error, BusRestoredError) for rejection in rejections):
+            return
+        messages = await self.fetch_frame(frame.sequence)  # the restore may have kept this frame
+        if not any(frame_of(message).checkpoint.stored_at == frame.stored_at for message in messages.values()):
+            raise self._restored_error()
+
+    def _restored_error(self) -> BusRestoredError:
+        return BusRestoredError(f"the bus was restored, and has lost messages of queue {self.name!r}: try again")
 
     async def read(
         self,
@@ -107,20 +136,28 @@ class QueueLog:
                 async for batch in batches:
                     yield batch
 
-    async def follow(self, state: QueueState) -> AsyncGenerator[Iterable[Message]]:
+    def follow(self, state: QueueState) -> AsyncGenerator[Iterable[Message]]:
         """Yield the messages of each frame after `state`. Raise `BusRestoredError` if the node loses any."""
-        started = False
+        return self._read_on(state, follow=True)
+
+    async def _read_on(self, state: QueueState, *, follow: bool) -> AsyncGenerator[Iterable[Message]]:
+        has_started = False
+        has_earlier_restore = False
 
         def on_rejected(rejection: RejectedFrame) -> None:
+            nonlocal has_earlier_restore
             log_rejection(rejection)
-            if started and isinstance(rejection.error, BusRestoredError):
-                raise rejection.error
+            if isinstance(rejection.error, BusRestoredError):
+                if has_started:
+                    raise rejection.error
+                has_earlier_restore = True
 
-        async with aclosing(
-            self.read(Bookmark(Position(*state.through)), follow=True, on_rejected=on_rejected)
-        ) as frames:
+        start = Bookmark(Position(*state.through), state.last_frame)
+        async with aclosing(self.read(start, follow=follow, on_rejected=on_rejected)) as frames:
             async for _, messages in frames:
-                started = True
+                if has_earlier_restore and not has_started:
+                    await self._check_history(state)
+                has_started = True
                 yield messages
 
     async def read_after(self, place: tuple[int, int]) -> AsyncGenerator[Message]:
@@ -169,6 +206,7 @@ class QueueLog:
             state.record_erased(erased, frame_of(message).checkpoint.stored_at // 1000)
         state.frames_since_checkpoint += message.position.sequence != state.through[0]
         state.through = (message.position.sequence, message.position.offset)
+        state.last_frame = frame_of(message).checkpoint
         if self.is_job(message):
             state.last_job = state.through
             return None
@@ -312,8 +350,15 @@ class QueueLog:
         self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool = False, refuse_rivals: bool = False
     ) -> QueueState:
         """Return the current state, creating the queue if necessary. Workers that create it concurrently agree."""
+        while True:
+            with suppress(BusRestoredError):
+                return await self._open(since, refuse_old_jobs=refuse_old_jobs, refuse_rivals=refuse_rivals)
+
+    async def _open(
+        self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool, refuse_rivals: bool
+    ) -> QueueState:
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
-        start = START if since == Bookmark(START) else await self.locate(since)
+        start = Bookmark(START) if since == Bookmark(START) else await self.locate(since)
         checkpoint, first_delayed = await self._find_checkpoint()
         if checkpoint is None:
             if refuse_rivals:
@@ -323,16 +368,22 @@ class QueueLog:
             if refuse_old_jobs:
                 await self._check_first_job()
             start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
-            place = (start.sequence, start.offset)
+            place = (start.position.sequence, start.position.offset)
             start_due = 1000 * (start_time or int(time.time()))  # skipping old jobs must not drop tomorrow's
             snapshot = Snapshot(start=place, start_time=start_time, start_due=start_due, first_delayed=first_delayed)
-            await self.send(snapshot := snapshot.rewind())
+            snapshot = snapshot.rewind()
+            await self.send(snapshot, Precondition(partial(self._check_start, start)))
             await self.report_expired(QueueState(snapshot, 0), place)
             checkpoint = StoredCheckpoint(snapshot)
         state = await self._replay(checkpoint)
         if refuse_rivals:  # another user may have created the queue at the same moment
             await self._check_came_first()
         return state
+
+    async def _check_start(self, start: Bookmark) -> None:
+        """Raise `BusRestoredError` if new jobs can get positions before a new queue's start."""
+        if start.checkpoint.sequence and (await self.locate(start)).position != start.position:
+            raise self._restored_error()
 
     async def _check_came_first(self) -> None:
         """Refuse a queue on which one of the `strangers` worked before this user did, if they can still write."""
@@ -505,10 +556,10 @@ class QueueLog:
                 "then pass --since start to run them, or --since now to skip them (in Python, since=)"
             )
 
-    async def locate(self, since: Bookmark | datetime | None) -> Position:
+    async def locate(self, since: Bookmark | datetime | None) -> Bookmark:
         async with aclosing(self.read(since)) as frames:
             start, _ = await anext(frames)
-            return start.bookmark.position if start else START
+            return start.bookmark if start else Bookmark(START)
 
     async def _replay(self, checkpoint: StoredCheckpoint, *, keep_evicted: bool = False) -> QueueState:
         """Apply the stored events after a checkpoint, and count their retry delays from when they were sent."""
@@ -518,11 +569,12 @@ class QueueLog:
         if checkpoint.snapshot.marks is None:
             state.frames_since_checkpoint = MAX_NUMBER  # a new checkpoint spares other readers the long search
         state.backdate_delays(state.active, checkpoint.age, time.monotonic())
-        async with aclosing(self.read_after(state.through)) as messages:
-            async for message in messages:
-                if isinstance(event := self.apply(state, message), Update) and event.failed:
-                    failed = [failure.id for failure in event.failed]
-                    state.backdate_delays(failed, _age_of(message), time.monotonic())
+        async with aclosing(self._read_on(state, follow=False)) as frames:
+            async for messages in frames:
+                for message in messages:
+                    if isinstance(event := self.apply(state, message), Update) and event.failed:
+                        failed = [failure.id for failure in event.failed]
+                        state.backdate_delays(failed, _age_of(message), time.monotonic())
         return state
 
     async def _find_checkpoint(self) -> tuple[StoredCheckpoint | None, FirstDelayed | None]:

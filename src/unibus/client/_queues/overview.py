@@ -443,7 +443,7 @@ class QueueOverview:
         seen = {job.id: job.place for job in summary.failed if row.changes[job.id].position <= through}
         last = max(seen.values(), default=START)
         keep = tuple(job.id for job in (*summary.active, *summary.failed) if job.id not in seen and job.place <= last)
-        await row.log.send(Purge(failed=last, keep=keep))
+        await row.log.send(Purge(failed=last, keep=keep), row.log.require_history(row.state))
 
 
 def _is_unfinished(states: list[QueueState], claimed: set[Place], job: IndexedJob) -> bool:

@@ -399,7 +399,8 @@ class Queue:
         if not (recent or ordinary or delayed):
             return []
         ids = tuple(job.message.id for job in recent)
-        receipt = await self._log.send(Retry(jobs=ids, evicted=tuple(ordinary), evicted_delayed=tuple(delayed)))
+        retry = Retry(jobs=ids, evicted=tuple(ordinary), evicted_delayed=tuple(delayed))
+        receipt = await self._log.send(retry, self._log.require_history(stored))
         # Before the event was stored, workers may have taken the free slots, or evicted more jobs.
         async with aclosing(self._log.read_after(stored.through)) as messages:
             async for message in messages:
@@ -473,7 +474,8 @@ class Queue:
             is_included = job.message.position <= state.through and due_of(job.message) <= due
             count += job.state == wanted and is_included and job.message.id not in held
         mark = Mark(NO_PLACE, state.through, due, LAST_PLACE) if state.first_delayed or state.marks else None
-        await self._log.send(Purge(failed=state.through) if failed else Purge(waiting=state.last_job, delayed=mark))
+        purge = Purge(failed=state.through) if failed else Purge(waiting=state.last_job, delayed=mark)
+        await self._log.send(purge, self._log.require_history(state))
         return count
 
     async def _load(self) -> QueueState:

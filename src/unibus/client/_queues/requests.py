@@ -12,7 +12,7 @@ from unibus.client._queues.log import QueueLog, log
 from unibus.client._queues.worker import new_worker_id
 from unibus.client._signals.requests import Request, request_key
 from unibus.client._signals.rules import MAX_SIGNAL_AGE
-from unibus.errors import UnavailableError
+from unibus.errors import BusRestoredError, UnavailableError
 
 CLAIM_TIMEOUT = 10.0  # seconds
 MAX_CLAIMS = 4096  # far more than the requests that a busy worker keeps
@@ -61,7 +61,7 @@ class _RequestClaims:
         try:
             if key not in self.winners:
                 await self._queue.send(RequestClaim(worker=self.worker, request=key))
-        except UnavailableError:
+        except UnavailableError, BusRestoredError:
             return
         while key not in self.winners:
             self._changed.clear()

@@ -218,7 +218,8 @@ class ResultReader:
         replies: dict[str | None, Message] = {}
         start: Place = job
         if due:  # skip what the room has stored during the delay
-            start = max(job, await self._queue.locate(from_unix_ms(max(0, due - int(MAX_CLOCK_SKEW) * 1000))))
+            earliest = await self._queue.locate(from_unix_ms(max(0, due - int(MAX_CLOCK_SKEW) * 1000)))
+            start = max(job, earliest.position)
         async with aclosing(self._queue.read_after(start)) as messages:
             async for message in messages:
                 if message.position > through:
@@ -286,7 +287,7 @@ class ResultReader:
         state = await queue.load(evicted=False)
         now = START
         if state is None and not queue.strangers:
-            now = await queue.locate(None)
+            now = (await queue.locate(None)).position
             state = await queue.load(evicted=False)  # the first worker may have started before `now`
         self._has_worker = state is not None
         if state is None:

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from itertools import chain, islice
 
+from unibus.client._checkpoint import NO_CHECKPOINT
 from unibus.client._queues.events import (
     ClaimedJob,
     Failure,
@@ -49,6 +50,7 @@ class QueueState:
 
     Attributes:
         through: The last message applied.
+        last_frame: Identifies that message's frame, whose number a restored bus can give to another frame.
         start: Messages up to here are older than the queue.
         start_time: When the queue starts, in Unix seconds, or 0 if it was not given as a time.
         start_due: Delayed jobs up to `start` belong to the queue if they are due after these Unix milliseconds.
@@ -69,6 +71,7 @@ class QueueState:
 
     def __init__(self, snapshot: Snapshot, now: float, *, keep_evicted: bool = False, stored_at: float = 0.0) -> None:
         self.through = snapshot.through
+        self.last_frame = NO_CHECKPOINT
         self.start = snapshot.start
         self.start_time = snapshot.start_time
         self.start_due = snapshot.start_due

@@ -41,7 +41,7 @@ from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict, run_unles
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Message, Payload, Position, due_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
-from unibus.errors import RollbackError, UnavailableError, UnibusError
+from unibus.errors import BusRestoredError, RollbackError, UnavailableError, UnibusError
 
 RENEWALS_PER_LEASE = 3
 LEAVE_TIMEOUT = 1.5  # seconds
@@ -172,7 +172,7 @@ class Worker:
             await cancel_tasks(*self._stuck_threads)  # the threads may outlive the event loop
             with suppress(UnibusError, TimeoutError):  # if the update is not stored, the leases expire instead
                 async with asyncio.timeout(LEAVE_TIMEOUT):
-                    await self._queue.send(self._build_update(leave=True))
+                    await self._queue.send(self._build_update(leave=True), self._follower.precondition)
 
     async def _watch_stop(self) -> None:
         await self._stop.wait()
@@ -371,7 +371,9 @@ class Worker:
             state = self._state
             sent_at = min(sent_at, time.monotonic())
             try:
-                receipt = await self._queue.send(event)
+                receipt = await self._queue.send(event, self._follower.precondition)
+            except BusRestoredError:
+                await self._wait_for_change(time.monotonic() + _RESEND_DELAY)  # the follower loads the state again
             except UnavailableError as error:
                 outage_log().warn(error, f"queue {self._queue.name}: {error.message}; retrying")
                 await asyncio.sleep(_RESEND_DELAY)
@@ -409,7 +411,9 @@ class Worker:
         return max(0, self._limits.concurrency - busy - len(self._stuck_threads))
 
     def _build_update(self, **fields: object) -> Update:
-        runs = self._runs.values()
+        state = self._state
+        # A job that has just ended may be one that a restore has removed from the state.
+        runs = [run for key, run in self._runs.items() if key in state.active or key in state.failed]
         results = {
             "done": tuple(_name_done(run.job) for run in runs if isinstance(run.result, _Done)),
             "replied": tuple(run.job.id for run in runs if isinstance(run.result, _Done) and run.result.has_replied),

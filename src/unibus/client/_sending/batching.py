@@ -189,6 +189,11 @@ def is_acknowledged(future: PublishFuture) -> bool:
     return frame.done() and not frame.cancelled() and frame.exception() is None
 
 
+def is_settled(future: PublishFuture) -> bool:
+    """Return whether a message's frame is stored, has failed, or will never be published."""
+    return future._group.future.done()  # noqa: SLF001 - a method would be public API
+
+
 def check_size(data: bytes) -> None:
     """Raise `TooLargeError` if a message does not fit in a frame."""
     if len(data) > MAX_MESSAGE_BYTES:

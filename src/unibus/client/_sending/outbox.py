@@ -27,7 +27,14 @@ from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._sending.acks import is_pending_notice, read_ack, retry_delay
-from unibus.client._sending.batching import Batch, Batcher, CongestionWindow, PublishFuture, UnawaitedFailure
+from unibus.client._sending.batching import (
+    Batch,
+    Batcher,
+    CongestionWindow,
+    PublishFuture,
+    UnawaitedFailure,
+    is_settled,
+)
 from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.sealer import FrameSealer, SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
@@ -48,6 +55,18 @@ FrameFinder = Callable[[SealedFrame, int, int, int], Awaitable[int | Literal["ab
 """Returns a frame's sequence, given `sealed_at_ms`, `absent_at_ms` and the sequence of the previous frame."""
 
 log = logging.getLogger("unibus.client")
+
+
+@dataclass(slots=True)
+class Precondition:
+    """What must hold on the bus for some messages to be published. `check` raises an error if it does not hold.
+
+    One outbox calls `check` before the first of these messages, and again after each reconnect, timeout or rejection,
+    because the bus may have been restored meanwhile.
+    """
+
+    check: Callable[[], Awaitable[None]]
+    passed_after: int | None = None  # the number of the outbox's syncs when the check last passed
 
 
 @dataclass(slots=True)
@@ -120,6 +139,8 @@ class Outbox:
         self._overdue_check: asyncio.Task[None] | None = None
         self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         self._needs_sync = False  # set after a timeout or a rejection
+        self._sync_count = 0
+        self._conditional: list[tuple[PublishFuture, Precondition]] = []
         self._unawaited_failure: UnawaitedFailure | None = None
         self._closed = False
 
@@ -148,6 +169,16 @@ class Outbox:
         future = self._queue.add(data)
         self._start_sending()
         return future
+
+    def enqueue_if(self, data: bytes, precondition: Precondition) -> PublishFuture:
+        """Queue one message. If the precondition fails, so do all pending messages, which may share its frame."""
+        future = self.enqueue(data)
+        self._conditional.append((future, precondition))
+        return future
+
+    def _find_unchecked(self) -> Precondition | None:
+        self._conditional = [(future, condition) for future, condition in self._conditional if not is_settled(future)]
+        return next((it for _, it in self._conditional if it.passed_after != self._sync_count), None)
 
     def _start_sending(self) -> None:
         self._wake.set()
@@ -252,6 +283,10 @@ class Outbox:
             if needs_sync:
                 await self._attach(connection)
                 continue
+            if self._conditional and (precondition := self._find_unchecked()):
+                await precondition.check()
+                precondition.passed_after = self._sync_count
+                continue
             in_flight = self._in_flight = self._in_flight or self._seal_next(seal)
             if in_flight is None or not in_flight.due:
                 return
@@ -331,6 +366,7 @@ class Outbox:
                 self._wake_on_disconnect(connection), name=f"outbox watch {self._room}"
             )
         self._needs_sync = False
+        self._sync_count += 1
         if self._in_flight is not None:
             self._in_flight.due = True
 

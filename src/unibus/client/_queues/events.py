@@ -172,6 +172,7 @@ class ClaimedJob:
         stops: How often a stopping worker has given the job back.
         due: When a delayed job was due, in Unix milliseconds, or 0 for an ordinary job.
         progress: What the handler has reported in the running attempt, as JSON text.
+        failed_at: When the retry delay began, in Unix milliseconds by the failing worker's clock, or 0 if unknown.
     """
 
     id: _Id
@@ -186,6 +187,12 @@ class ClaimedJob:
     stops: _Number = 0
     due: _Number = 0
     progress: str = ""
+    failed_at: _Number = 0
+
+    @property
+    def awaits_retry(self) -> bool:
+        """Whether an active job has a retry delay, which may have ended."""
+        return bool(self.wait) and not self.worker
 
 
 class Snapshot(_Tolerant):

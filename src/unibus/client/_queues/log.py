@@ -84,12 +84,15 @@ class QueueLog:
         self._reported_expiry: tuple[int, int] | None = None
         self._room = room
 
-    async def send(self, event: QueueEvent, precondition: Precondition | None = None) -> Receipt:
-        """Store an event. An event that names positions needs the `precondition` from `require_history`."""
+    def encode(self, event: QueueEvent) -> bytes:
         if isinstance(event, Update | Snapshot):  # updates too, because retention can remove every checkpoint
             event = event.model_copy(update={"workers": sorted(self.workers)})
+        return encode_event(self.name, event)
+
+    async def send(self, event: QueueEvent, precondition: Precondition | None = None) -> Receipt:
+        """Store an event. An event that names positions needs the `precondition` from `require_history`."""
         outbox = self.session.queue_outbox
-        data = encode_event(self.name, event)
+        data = self.encode(event)
         future = outbox.enqueue(data) if precondition is None else outbox.enqueue_if(data, precondition)
         try:
             return await future
@@ -231,6 +234,8 @@ class QueueLog:
             # An update that names a future position would move the cursor past jobs that have not been sent yet.
             if all(place < state.through for _, place in event.done + event.claim):
                 state.apply(event, time.monotonic(), revoked=revoked)
+                if event.failed:
+                    state.date_failures((failure.id for failure in event.failed), _unix_ms_sent_at(message))
         elif isinstance(event, Release) and event.mark.through < state.through:
             state.release(event, time.monotonic())
         elif isinstance(event, Retry) and not revoked:
@@ -568,13 +573,12 @@ class QueueLog:
         )
         if checkpoint.snapshot.marks is None:
             state.frames_since_checkpoint = MAX_NUMBER  # a new checkpoint spares other readers the long search
-        state.backdate_delays(state.active, checkpoint.age, time.monotonic())
+        state.date_failures(state.active, checkpoint.sent_at)
         async with aclosing(self._read_on(state, follow=False)) as frames:
             async for messages in frames:
                 for message in messages:
-                    if isinstance(event := self.apply(state, message), Update) and event.failed:
-                        failed = [failure.id for failure in event.failed]
-                        state.backdate_delays(failed, _age_of(message), time.monotonic())
+                    self.apply(state, message)
+        state.backdate_delays(time.time(), time.monotonic())
         return state
 
     async def _find_checkpoint(self) -> tuple[StoredCheckpoint | None, FirstDelayed | None]:
@@ -599,7 +603,7 @@ class QueueLog:
         event = self.event_in(message)
         if isinstance(event, Snapshot) and (snapshot := self._verify_checkpoint(message, event)):
             search.add_checkpoint(
-                StoredCheckpoint(snapshot, _age_of(message), message.position, unix_stored_at(message))
+                StoredCheckpoint(snapshot, _unix_ms_sent_at(message), message.position, unix_stored_at(message))
             )
         elif isinstance(event, Release):
             search.has_releases = True
@@ -650,6 +654,10 @@ def _name_delayed(message: Message) -> FirstDelayed:
 def unix_stored_at(message: Message) -> float:
     """Return Unix seconds by the node's clock, which no member can choose."""
     return frame_of(message).checkpoint.stored_at / 1_000_000
+
+
+def _unix_ms_sent_at(message: Message) -> int:
+    return int(message.sent_at.timestamp() * 1000)
 
 
 def _age_of(message: Message) -> float:

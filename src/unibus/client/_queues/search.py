@@ -9,7 +9,7 @@ from unibus.client.messages import START, Position
 
 class StoredCheckpoint(NamedTuple):
     snapshot: Snapshot
-    age: float = 0.0  # seconds since it was sent
+    sent_at: int = 0  # Unix milliseconds, by its sender's clock
     position: Position = START
     stored_at: float = 0.0  # Unix seconds, by the node's clock
 

@@ -34,6 +34,8 @@ MAX_FAILED = 1000
 """Failed jobs in a checkpoint. Others are evicted, and found again by reading all events."""
 MAX_DELAYED = 500
 """Takes the place of both `MAX_ACTIVE` and `MAX_FAILED` for delayed jobs, which are counted apart."""
+MAX_DELAYED_RETRIES = 10_000
+"""Active delayed jobs, including those with a retry delay, which do not count towards `MAX_DELAYED`."""
 MAX_MARKS = 100
 """Workers need a few marks. The limit keeps a stolen device from making checkpoints too large."""
 MAX_STOPS = 5
@@ -132,7 +134,9 @@ class QueueState:
 
     def count_release_slots(self) -> int:
         """Return how many more delayed jobs can become active."""
-        return max(0, MAX_DELAYED - self._count_delayed_active())
+        jobs = _select(self.active.values(), delayed=True)
+        ready = sum(1 for job in jobs if not job.awaits_retry)
+        return max(0, min(MAX_DELAYED - ready, MAX_DELAYED_RETRIES - len(jobs)))
 
     def _count_delayed_active(self) -> int:
         return len(_select(self.active.values(), delayed=True)) if self.marks else 0
@@ -182,12 +186,18 @@ class QueueState:
             self._due_at[key] = now + half + min(now - sent_at, half + RECONNECT_TIME)
             self._awaiting_round_trip.remove(key)
 
-    def backdate_delays(self, job_ids: Iterable[str], age: float, now: float) -> None:
-        """Note that the retry delays of these jobs began at least `age` seconds ago. Leases are not affected."""
-        for job_id in job_ids:
-            if (job := self.active.get(job_id)) and not job.worker:
-                remaining = max(0.0, job.wait - age)
-                self._due_at[job_id] = min(self._due_at[job_id], now + remaining)
+    def backdate_delays(self, unix_time: float, now: float) -> None:
+        """Count each retry delay from its failure, and not from when this state has read it. Leases are not affected."""
+        for job in self.active.values():
+            if job.failed_at:
+                remaining = max(0.0, job.failed_at / 1000 + job.wait - unix_time)
+                self._due_at[job.id] = min(self._due_at[job.id], now + remaining)
+
+    def date_failures(self, job_ids: Iterable[str], sent_at: int) -> None:
+        """Note that these jobs failed by the Unix milliseconds `sent_at`, unless their time is already known."""
+        for job in map(self.active.get, job_ids):
+            if job and job.awaits_retry and not job.failed_at:
+                job.failed_at = sent_at
 
     def choose_candidates(
         self, worker: str, count: int, waiting: Iterable[JobRef], now: float
@@ -348,6 +358,7 @@ class QueueState:
         job.worker = worker
         job.wait = wait
         job.progress = ""
+        job.failed_at = 0
         job.revision = job.revision + 1
         self.active[job.id] = job
         self._start_timer(job, now)

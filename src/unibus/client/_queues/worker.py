@@ -30,14 +30,16 @@ from unibus.client._queues.events import (
     JobRef,
     QueueEvent,
     Release,
+    Snapshot,
     Update,
 )
 from unibus.client._queues.follower import QueueFollower
 from unibus.client._queues.job import JobMessage, start_attempt
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.planner import Claim, ClaimPlanner, Need
-from unibus.client._queues.state import MAX_STOPS, QueueState, retry_delay
+from unibus.client._queues.state import MAX_ACTIVE, MAX_STOPS, QueueState, retry_delay
 from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict, run_unless
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import START, Message, Payload, Position, due_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
@@ -425,14 +427,15 @@ class Worker:
         state = self._state
         if self._queue.find_erased(range(self._saved_through + 1, state.through[0] + 1)):
             return True  # without a checkpoint, a new worker could not tell what the deleted frame held
-        # Failed jobs make a checkpoint larger, so checkpoints are then written less often.
-        interval = self._checkpoint_frames + len(state.failed)
+        # Failed jobs and retries make a checkpoint larger, so checkpoints are then written less often.
+        interval = self._checkpoint_frames + len(state.failed) + max(0, len(state.active) - MAX_ACTIVE)
         # The checkpoints of the room's other queues are frames too. If one from each of them could fill the interval,
         # the queues would answer each other's checkpoints forever.
         interval += 2 * len(self._queue.neighbours)
         return state.frames_since_checkpoint >= interval
 
-    def _take_checkpoint(self) -> QueueEvent:
+    def _take_checkpoint(self) -> Snapshot | None:
+        """Return a checkpoint, or None while too many delayed jobs wait for a retry. Readers then replay the events."""
         state = self._state
         state.frames_since_checkpoint = 0
         self._saved_through = state.through[0]
@@ -440,7 +443,8 @@ class Worker:
         for key, job in state.failed.items():
             if is_deleted(job.sender, key):  # the next update frees the job's place among the failed jobs
                 self._runs.setdefault(key, _JobRun(job, result=_Done()))
-        return state.snapshot()
+        snapshot = state.snapshot()
+        return snapshot if len(self._queue.encode(snapshot)) <= MAX_MESSAGE_BYTES else None
 
     def _next_event(self, now: float) -> QueueEvent | None:
         state = self._state
@@ -454,7 +458,7 @@ class Worker:
         elif state.requested_purges:
             return state.requested_purges[0]
         elif self._follower.delayed.update_first_job() or self._needs_checkpoint():
-            return self._take_checkpoint()
+            return self._take_checkpoint() or self._plan_event(now, renew)
         return self._plan_event(now, renew)
 
     def _plan_event(self, now: float, renew: tuple[str, ...]) -> Update | Release | None:

@@ -157,7 +157,7 @@ class _Command(asyncio.SubprocessProtocol):
         self._closed.set()
 
     def _note(self, text: str) -> None:
-        print_note(f"job {self._message.position}: {text}")
+        print_note(f"job {self._message.job_id}: {text}")
 
     async def run(self, arguments: tuple[str, ...], environment: dict[str, str]) -> bytes | None:
         program = arguments[0]

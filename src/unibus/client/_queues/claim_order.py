@@ -2,7 +2,7 @@
 
 If every idle worker claimed every job, and verified every claim, a job's cost would grow with the square of their
 number. Each update shows how many slots its worker has left, so a worker can tell whether others will take the waiting
-jobs. The order only delays claims, and by at most `MAX_WAIT`: `QueueState` alone decides who gets a job.
+jobs. The order only delays claims: `QueueState` alone decides who gets a job.
 
 A broken worker is idle more often than any other, so workers that fail or reject jobs come last.
 """
@@ -16,6 +16,10 @@ from unibus.client._queues.state import QueueState
 
 WAIT_PER_WORKER = 0.05  # seconds
 MAX_WAIT = 0.5  # seconds
+BROKEN_AFTER = 3
+"""A worker counts as broken once this many jobs in a row have failed their first attempt on it."""
+BROKEN_WAIT = 10.0
+"""Seconds for which a broken worker leaves a job to the healthy workers, even if they are busy."""
 _MAX_WORKERS = 256
 _MAX_RETRIES = 2000
 
@@ -36,6 +40,13 @@ class _Rank(NamedTuple):
     age: int
 
 
+class _Failures(NamedTuple):
+    """A worker's failures since its last success: the number of the last one's update, and how many jobs they began."""
+
+    last_at: int = 0
+    jobs: int = 0
+
+
 class _IdleWorker(NamedTuple):
     jobs: int = 0
     age: int = 0
@@ -49,43 +60,57 @@ class ClaimOrder:
         turn_at: When the worker stops waiting for others, or None if it is not waiting.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, state: QueueState) -> None:
         self.turn_at: float | None = None
+        self._state = state
         self._idle: FIFOCache[str, _IdleWorker] = FIFOCache(_MAX_WORKERS)
-        self._failed_at: FIFOCache[str, int] = FIFOCache(_MAX_WORKERS)  # by worker
+        self._failures: FIFOCache[str, _Failures] = FIFOCache(_MAX_WORKERS)  # by worker
         self._failed_by: FIFOCache[str, str] = FIFOCache(_MAX_RETRIES)  # by job id
         self._update_count = 0
+        self._needs_announcement = False
         self._waiting_since: float | None = None
 
-    def record(self, update: Update, state: QueueState) -> None:
-        """Note an update's failures, and how many slots it has left free. `state` must already reflect the update."""
+    def record(self, update: Update) -> None:
+        """Note an update's failures, and how many slots it has left free. The state must already reflect the update."""
         self._update_count += 1
         for failure in update.failed:
             self._failed_by[failure.id] = update.worker
-        if update.failed or update.reject:
-            self._failed_at[update.worker] = self._update_count
-        elif update.done:
-            self._failed_at.pop(update.worker, None)
+        if update.done and update.worker in self._failures:
+            self._failures[update.worker] = _Failures()
+        elif update.failed or update.reject:
+            self._record_failures(update)
 
-        held = state.held_by(update.worker)
+        held = self._state.held_by(update.worker)
         granted = sum(1 for job_id, _ in update.reclaim + update.claim if job_id in held)
         if update.count > granted:
             self._idle[update.worker] = _IdleWorker(len(held), -self._update_count, update.count - granted)
         else:
             self._idle.pop(update.worker, None)
 
+    def _record_failures(self, update: Update) -> None:
+        # After its first failure, or two in a row, a worker may not know of the idle workers that it should wait for.
+        self._needs_announcement |= update.worker not in self._failures or self._is_failing(update.worker)
+        earlier = self._failures.get(update.worker, _Failures())
+        new_jobs = sum(1 for failure in update.failed if failure.attempts == 1)
+        self._failures[update.worker] = _Failures(self._update_count, earlier.jobs + new_jobs)
+
+    def _is_failing(self, worker: str) -> bool:
+        return self._failures.get(worker, _Failures()).last_at > 0
+
+    def take_announcement(self, worker: str) -> bool:
+        """Return whether an idle `worker` should store an empty update, so that a failing worker learns of it."""
+        is_needed = self._needs_announcement and not self._is_failing(worker)
+        self._needs_announcement = False
+        return is_needed
+
     def take_turn(self, worker: str, jobs: int, now: float, retry: str | None = None) -> bool:
         """Return whether `worker` should ask for this many jobs now. If not, ask again at `turn_at` or on a change.
 
         `retry` is the id of the first of these jobs, if that job has had an attempt.
         """
-        own_rank = self._rank(worker, retry)
-        ahead = [other.slots for name, other in self._idle.items() if self._rank(name, retry) < own_rank]
-        is_failing = own_rank.has_failed_job or own_rank.failed_at
-        if ahead and (is_failing or sum(ahead) >= jobs):
+        if wait := self._choose_wait(worker, jobs, retry):
             if self._waiting_since is None:
                 self._waiting_since = now
-            wait = MAX_WAIT if is_failing else min(MAX_WAIT, WAIT_PER_WORKER * len(ahead))
             self.turn_at = self._waiting_since + wait
             if now < self.turn_at:
                 return False
@@ -93,10 +118,25 @@ class ClaimOrder:
         self.stop_waiting()
         return True
 
+    def is_broken(self, worker: str) -> bool:
+        return self._failures.get(worker, _Failures()).jobs >= BROKEN_AFTER
+
+    def _choose_wait(self, worker: str, jobs: int, retry: str | None) -> float:
+        """Return the seconds for which a worker leaves the jobs to others."""
+        if self.is_broken(worker):
+            busy = {job.worker for job in self._state.active.values() if job.worker}
+            if not all(map(self._is_failing, busy)):
+                return BROKEN_WAIT
+        own_rank = self._rank(worker, retry)
+        ahead = [other.slots for name, other in self._idle.items() if self._rank(name, retry) < own_rank]
+        if ahead and (own_rank.has_failed_job or own_rank.failed_at):
+            return MAX_WAIT
+        return min(MAX_WAIT, WAIT_PER_WORKER * len(ahead)) if sum(ahead) >= jobs else 0
+
     def _rank(self, worker: str, retry: str | None) -> _Rank:
         idle = self._idle.get(worker, _IdleWorker())
         has_failed_job = retry is not None and self._failed_by.get(retry) == worker
-        return _Rank(has_failed_job, self._failed_at.get(worker, 0), idle.jobs, idle.age)
+        return _Rank(has_failed_job, self._failures.get(worker, _Failures()).last_at, idle.jobs, idle.age)
 
     def stop_waiting(self) -> None:
         """Note that the worker has nothing to ask for, or that it has asked."""

@@ -189,11 +189,6 @@ class ClaimedJob:
     progress: str = ""
     failed_at: _Number = 0
 
-    @property
-    def awaits_retry(self) -> bool:
-        """Whether an active job has a retry delay, which may have ended."""
-        return bool(self.wait) and not self.worker
-
 
 class Snapshot(_Tolerant):
     """A checkpoint: the `QueueState` after the message at `through`. `workers` is as in an `Update`.
@@ -254,9 +249,14 @@ def parse_event(message: Message) -> QueueEvent | None:
         return None
 
 
+def to_line(text: str) -> str:
+    """Replace each unprintable character with a space."""
+    return "".join(char if char.isprintable() else " " for char in text)
+
+
 def shorten_error(text: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
     """Return one printable line that takes at most `max_bytes` in JSON, so that a checkpoint fits in a frame."""
-    line = "".join(char if char.isprintable() else " " for char in text[:max_bytes])
+    line = to_line(text[:max_bytes])
     while len(to_json(line)) > max_bytes:
         line = line[:-1]
     return line.strip()

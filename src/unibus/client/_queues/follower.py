@@ -56,7 +56,7 @@ class QueueFollower:
         self.state = state
         self.precondition = self._queue.require_history(state)
         self.backlog = Backlog(state.waiting_after)
-        self.claim_order = ClaimOrder()
+        self.claim_order = ClaimOrder(state)
         self.delayed = DelayedJobs(self._queue, state, self._listener.wake)
 
     async def run(self) -> None:
@@ -105,7 +105,7 @@ class QueueFollower:
                     if isinstance(event := self._queue.apply(state, message), Cancel):
                         self._listener.interrupt(event.job, message)
                     elif isinstance(event, Update):
-                        self.claim_order.record(event, state)
+                        self.claim_order.record(event)
                     self.delayed.follow(message)
                 self._listener.reconcile()
 

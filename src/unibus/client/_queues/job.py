@@ -157,6 +157,11 @@ def format_job_id(sequence: int, message_id: str) -> str:
     return f"{sequence}-{message_id}"
 
 
+def claimed_job_id(job: ClaimedJob) -> str:
+    """Return the id that the job's sender holds."""
+    return format_job_id(job.place[0], job.id)
+
+
 def parse_job_id(job_id: str) -> Receipt:
     """Return the receipt of the job's message, or raise `NotFoundError` if the id is malformed."""
     sequence, _, message_id = str(job_id).partition("-")

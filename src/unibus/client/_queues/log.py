@@ -24,6 +24,7 @@ from unibus.client._queues.events import (
     encode_event,
     parse_event,
 )
+from unibus.client._queues.job import format_job_id
 from unibus.client._queues.search import CheckpointSearch, StoredCheckpoint
 from unibus.client._queues.state import QueueState
 from unibus.client._reading.cursor import RewindRange
@@ -518,7 +519,7 @@ class QueueLog:
                 "the retention of %s has removed delayed jobs of queue %s before they ran, such as job %s, due %s",
                 self.session.log.name,
                 self.name,
-                Position(*first.place),
+                format_job_id(first.place[0], first.id),
                 f"{from_unix_ms(first.due).astimezone():%Y-%m-%d %H:%M:%S}",
             )
 

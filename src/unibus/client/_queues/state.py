@@ -33,9 +33,9 @@ MAX_ACTIVE = 1000
 MAX_FAILED = 1000
 """Failed jobs in a checkpoint. Others are evicted, and found again by reading all events."""
 MAX_DELAYED = 500
-"""Takes the place of both `MAX_ACTIVE` and `MAX_FAILED` for delayed jobs, which are counted apart."""
-MAX_DELAYED_RETRIES = 10_000
-"""Active delayed jobs, including those with a retry delay, which do not count towards `MAX_DELAYED`."""
+"""Takes the place of `MAX_FAILED` for delayed jobs, which are counted apart."""
+MAX_ACTIVE_DELAYED = 10_000
+"""Takes the place of `MAX_ACTIVE` for delayed jobs. Many fall due together, and can then all meet one rate limit."""
 MAX_MARKS = 100
 """Workers need a few marks. The limit keeps a stolen device from making checkpoints too large."""
 MAX_STOPS = 5
@@ -134,9 +134,7 @@ class QueueState:
 
     def count_release_slots(self) -> int:
         """Return how many more delayed jobs can become active."""
-        jobs = _select(self.active.values(), delayed=True)
-        ready = sum(1 for job in jobs if not job.awaits_retry)
-        return max(0, min(MAX_DELAYED - ready, MAX_DELAYED_RETRIES - len(jobs)))
+        return max(0, MAX_ACTIVE_DELAYED - self._count_delayed_active())
 
     def _count_delayed_active(self) -> int:
         return len(_select(self.active.values(), delayed=True)) if self.marks else 0
@@ -187,7 +185,7 @@ class QueueState:
             self._awaiting_round_trip.remove(key)
 
     def backdate_delays(self, unix_time: float, now: float) -> None:
-        """Count each retry delay from its failure, and not from when this state has read it. Leases are not affected."""
+        """Count each retry delay from its failure, instead of from when it was read. Leases are not affected."""
         for job in self.active.values():
             if job.failed_at:
                 remaining = max(0.0, job.failed_at / 1000 + job.wait - unix_time)
@@ -196,7 +194,7 @@ class QueueState:
     def date_failures(self, job_ids: Iterable[str], sent_at: int) -> None:
         """Note that these jobs failed by the Unix milliseconds `sent_at`, unless their time is already known."""
         for job in map(self.active.get, job_ids):
-            if job and job.awaits_retry and not job.failed_at:
+            if job and job.wait and not job.worker and not job.failed_at:
                 job.failed_at = sent_at
 
     def choose_candidates(

@@ -34,14 +34,14 @@ from unibus.client._queues.events import (
     Update,
 )
 from unibus.client._queues.follower import QueueFollower
-from unibus.client._queues.job import JobMessage, start_attempt
+from unibus.client._queues.job import JobMessage, claimed_job_id, start_attempt
 from unibus.client._queues.log import CHECKPOINT_FRAMES, QueueLog, log
 from unibus.client._queues.planner import Claim, ClaimPlanner, Need
 from unibus.client._queues.state import MAX_ACTIVE, MAX_STOPS, QueueState, retry_delay
 from unibus.client._queues.verdicts import Refuse, Run, Skip, Verdict, run_unless
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
-from unibus.client.messages import START, Message, Payload, Position, due_of
+from unibus.client.messages import START, Message, Payload, due_of
 from unibus.client.outages import find_outage, outage_log, retry_outages
 from unibus.errors import BusRestoredError, RollbackError, UnavailableError, UnibusError
 
@@ -165,10 +165,11 @@ class Worker:
             await wait_first(self._follower.run(), self._send_updates(), self._watch_stop())
         finally:
             self._leaving = True
-            for key, run in self._runs.items():
+            for run in self._runs.values():
                 if run.is_done_elsewhere:
                     log.error(
-                        "job %s is done, but its second run is cut off and will not be repeated: check its output", key
+                        "job %s is done, but its second run is cut off and will not be repeated: check its output",
+                        claimed_job_id(run.job),
                     )
             await cancel_tasks(*self._tasks)
             await cancel_tasks(*self._stuck_threads)  # the threads may outlive the event loop
@@ -198,7 +199,7 @@ class Worker:
         if not (run and run.task and run.is_started and run.message and run.message.deleted):
             return
         if self._queue.restriction_of(request.sender_id) in {None, run.message.sender_id}:
-            log.warning("%s has cancelled job %s", request.handle, run.message.position)
+            log.warning("%s has cancelled job %s", request.handle, claimed_job_id(run.job))
             # When the cancelled task ends, `reconcile` starts the job again, and `_run_job` skips it as deleted.
             run.is_started = False
             run.task.cancel()
@@ -236,17 +237,17 @@ class Worker:
 
     def _on_lease_end(self, run: _JobRun) -> None:
         run.is_held = False
-        key = run.job.id
+        job_id = claimed_job_id(run.job)
         if run.is_started and run.job.worker == self._id:
             # Only "done" removes a job from its holder. Cancelling this last run would leave its work half done.
-            log.warning("an earlier worker has finished job %s: this run continues, but its reply is dropped", key)
+            log.warning("an earlier worker has finished job %s: this run continues, but its reply is dropped", job_id)
             run.is_done_elsewhere = True
             return
         if run.task or run.result:
             log.warning(
                 "lost the lease of job %s to another worker; unless a worker was suspended or offline, a handler has "
                 "probably blocked the event loop: move blocking calls into asyncio.to_thread, or raise the lease",
-                key,
+                job_id,
             )
         if run.task and run.is_started:
             asyncio.get_running_loop().call_later(LOST_LEASE_GRACE, _cancel_lost_job, run, run.task)
@@ -282,7 +283,7 @@ class Worker:
         self._changed.set()
 
     async def _run_job(self, run: _JobRun, job: ClaimedJob) -> None:
-        label = f"job {Position(*job.place)} in {self._queue.session.log.name}"
+        label = f"job {claimed_job_id(job)} in {self._queue.session.log.name}"
         if run.message is None:
             run.message = await retry_outages(partial(self._follower.fetch, job))
         message = run.message
@@ -343,7 +344,8 @@ class Worker:
             self._changed.set()
         elif not run.has_dropped_progress:
             run.has_dropped_progress = True
-            log.warning("dropping progress of job %s: use at most %d bytes of JSON", run.job.id, MAX_PROGRESS_BYTES)
+            job_id = claimed_job_id(run.job)
+            log.warning("dropping progress of job %s: use at most %d bytes of JSON", job_id, MAX_PROGRESS_BYTES)
 
     def _handle_error(self, run: _JobRun, job: ClaimedJob, label: str, sender: str, error: Exception) -> Failure:
         if isinstance(outage := find_outage(error), RollbackError):
@@ -468,16 +470,16 @@ class Worker:
         has_results = any(run.result for run in self._runs.values())
         need = Need(count, now, delayed.tick(), has_results, must_renew=bool(renew))
         plan = self._planner.plan(state, self._follower.backlog, delayed.schedule, need)
-        claim_order = self._follower.claim_order
-        if renew or has_results or not plan:  # a claim costs nothing in an update that is sent anyway
-            claim_order.stop_waiting()
-        elif not claim_order.take_turn(self._id, _count_jobs(plan), now, _find_retry(plan)):
-            return None
+        if not self._take_turn(plan, now, is_sent_anyway=bool(renew or has_results)):
+            if not (renew or has_results):
+                return None
+            plan = Claim()
         self._log_rejections(plan.reject)
         if isinstance(plan, Release):
             return plan
         is_probe = count and (state.needs_round_trip(self._id, now) or delayed.take_probe())
-        if not (renew or plan or has_results or is_probe):
+        is_announcement = count and self._follower.claim_order.take_announcement(self._id)
+        if not (renew or plan or has_results or is_probe or is_announcement):
             return None
         progress = {key: run.progress for key, run in self._runs.items() if run.progress} if renew else None
         return self._build_update(
@@ -489,6 +491,15 @@ class Worker:
             reject=plan.reject,
             skip=plan.skip,
         )
+
+    def _take_turn(self, plan: Claim | Release, now: float, *, is_sent_anyway: bool) -> bool:
+        """Return whether to ask for the planned jobs now, or else leave them to other workers for a while."""
+        claim_order = self._follower.claim_order
+        # A claim costs nothing in an update that is sent anyway.
+        if not plan or (is_sent_anyway and not claim_order.is_broken(self._id)):
+            claim_order.stop_waiting()
+            return True
+        return claim_order.take_turn(self._id, _count_jobs(plan), now, _find_retry(plan))
 
     def _log_rejections(self, rejections: Iterable[Failure]) -> None:
         for reason, number in Counter(failure.error for failure in rejections).items():

@@ -141,17 +141,17 @@ def test_dead_workers_delay_only_one_job(simulate, survivor):
     simulate(story, concurrency=3)
 
 
-@pytest.mark.parametrize("is_burst", [False, True])
+@pytest.mark.parametrize(("interval", "job_seconds"), [(5, 0.1), (0, 0.1), (0, 5)])
 @pytest.mark.parametrize("broken", range(3))
-def test_a_broken_worker_fails_no_job_for_good(simulate, broken, is_burst):
+def test_a_broken_worker_fails_no_job_for_good(simulate, broken, interval, job_seconds):
     async def story(pool):
         pool.broken.add(list(pool.workers)[broken])
-        pool.job_seconds = 0.1
+        pool.job_seconds = job_seconds
         pool.starts.clear()
         for _ in range(8):
             pool.room.store("shop", "shop", [encode_message("job", None, None, "q")])
-            await asyncio.sleep(0 if is_burst else 5)
-        await asyncio.sleep(20)
+            await asyncio.sleep(interval)
+        await asyncio.sleep(60)
         assert sum(log not in pool.broken for log, _ in pool.starts) == 8
 
     simulate(story, size=3)

@@ -39,6 +39,7 @@ SMALL_LIMITS = {
     "state.MAX_ACTIVE": 8,
     "state.MAX_FAILED": 3,
     "state.MAX_DELAYED": 5,
+    "state.MAX_ACTIVE_DELAYED": 5,
     "planner.MAX_RELEASED": 3,
     "schedule.MAX_KEPT": 8,
     "message_cache.MAX_BYTES": 8000,

@@ -188,7 +188,8 @@ def release(numbers, *, is_rejected=False):
     return Release(mark=Mark(NO_PLACE, jobs[-1][1], 1000, LAST_PLACE), jobs=jobs, reject=reject)
 
 
-def test_delayed_jobs_take_no_place_of_an_ordinary_job():
+def test_delayed_jobs_take_no_place_of_an_ordinary_job(monkeypatch):
+    monkeypatch.setattr("unibus.client._queues.state.MAX_ACTIVE_DELAYED", MAX_DELAYED)
     aware, unaware = QueueState(Snapshot(), 0), QueueState(Snapshot(), 0)
     aware.release(release(range(1, 2 * MAX_DELAYED), is_rejected=True), 0)
     aware.release(release(range(2 * MAX_DELAYED, 3 * MAX_DELAYED)), 0)

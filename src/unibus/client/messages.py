@@ -202,6 +202,18 @@ class SendOptions(TypedDict, total=False):
     bot_depth: int | None
 
 
+def check_option_names(options: SendOptions) -> None:
+    """Raise `TypeError` for a keyword argument that is no option of a message. Internal options begin with `_`."""
+    for name in sorted(options.keys() - SendOptions.__optional_keys__):
+        if name == "idempotency_key":
+            raise TypeError(
+                "send_nowait() takes no idempotency_key, because it cannot wait to look for the key: use send(). "
+                "Concurrent calls of send() are batched too"
+            )
+        if not name.startswith("_"):
+            raise TypeError(f"a message has no option {name!r}: see unibus.SendOptions")
+
+
 class BotMark(NamedTuple):
     """The headers `bot_depth` and `bot_chain` of a bot's message."""
 
@@ -649,7 +661,15 @@ def parse_start(since: StartPosition) -> Bookmark | datetime | None:
         return None
     if isinstance(since, Message):
         return bookmark_after(since)
-    return since if isinstance(since, datetime) else Bookmark(START if since == "start" else to_position(since))
+    if isinstance(since, datetime):
+        return since
+    try:
+        return Bookmark(START if since == "start" else to_position(since))
+    except InvalidInputError:
+        raise InvalidInputError(
+            f'invalid position {since!r:.200}: expected "start", "now", a string such as "17.0", a message, or a '
+            'datetime such as datetime.fromisoformat("2027-01-31T09:00Z")'
+        ) from None
 
 
 _NO_DELETIONS = Deletions()

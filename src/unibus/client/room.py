@@ -33,6 +33,7 @@ from unibus.client.messages import (
     SendOptions,
     SignalPayload,
     StartPosition,
+    check_option_names,
     durable_bookmark_after,
     encode_message,
     frame_of,
@@ -62,6 +63,7 @@ lazy from unibus.client._queues.log import QueueLog
 lazy from unibus.client._queues.overview import QueueOverview
 lazy from unibus.client._queues.queue import Queue
 lazy from unibus.client._reading.cursor import RewindRange
+lazy from unibus.client._reading.grouping import group_frames
 lazy from unibus.client._reading.history import measure_messages_per_frame, read_page
 lazy from unibus.client._reading.latest import LatestReader
 lazy from unibus.client._reading.losses import LossReporter
@@ -289,6 +291,7 @@ class Room:
         return self._outbox.enqueue(self._encode(data, options, key))
 
     def _encode(self, data: Payload, options: SendOptions, key: str | None = None) -> bytes:
+        check_option_names(options)
         mark = next_mark(options.get("reply_to")) if self._bot else None
         expect = options.get("expect")
         if expect is None and isinstance(data, Alert):
@@ -338,9 +341,8 @@ class Room:
             follow: Keep waiting for new messages. If false, stop at the current end, as reported by the node.
             durable: The name of a cursor that is saved beside the state file. Reading resumes there, and `since`
                 applies only to its first use. A message counts as processed when the next one is requested, so after
-                a crash, an exception or a `break`, the latest messages are delivered again. Do not collect messages
-                for a later batch, because they count as processed too: a failure would skip them. Save
-                `Message.position` with each batch instead, and pass it as `since`.
+                a crash, an exception or a `break`, the latest messages are delivered again. To process several
+                messages together, use `batches`.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
             on_rejected: Called for each invalid frame and each gap. With `durable`, it is also called if the room's age
                 or size limit may have removed unread messages. The default logs a warning.
@@ -358,22 +360,76 @@ class Room:
             CursorInUseError: Another reader is using the cursor `durable`.
             UnavailableError: `follow` is false, and an outage has lasted for the client's `timeout`.
         """
-        if limit is not None and limit < 1:
-            raise InvalidInputError(f"limit must be at least 1, got {limit}")
+        _check_count("limit", limit)
         start = parse_start(since)
+        cursor = self._create_cursor(durable)
+        async with (
+            cursor or nullcontext(),
+            aclosing(self._read(start, cursor, on_rejected, on_rollback, follow=follow)) as frames,
+        ):
+            async for messages in frames:
+                for message in messages:
+                    yield message
+                    if cursor is not None:
+                        await cursor.advance(durable_bookmark_after(message))
+                    if limit is not None and (limit := limit - 1) == 0:
+                        return
+
+    @fail_after_cancel
+    async def batches(
+        self,
+        since: StartPosition = "now",
+        *,
+        follow: bool = True,
+        durable: str | None = None,
+        max_messages: int = 1000,
+        limit: int | None = None,
+        on_rejected: Callable[[RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
+    ) -> AsyncGenerator[list[Message]]:
+        """Read messages in order, in lists that suit one transaction or one request.
+
+            async for batch in room.batches("start", durable="archiver"):
+                await save([message.data for message in batch])
+
+        A batch has the messages that have arrived, and never waits for more. So batches are large in a backlog, and
+        small in a quiet room. The errors are the same as for `messages`.
+
+        Args:
+            since: Where to begin, as for `messages`.
+            follow: Keep waiting for new messages. If false, stop at the current end.
+            durable: The name of a cursor, as for `messages`. A batch counts as processed when the next one is
+                requested, so after a crash, an exception or a `break`, its messages are delivered again.
+            max_messages: The most messages in a batch. A batch also ends once its messages reach 4 MiB.
+            limit: Stop after this many messages in all, and count the last batch as processed.
+            on_rejected: Called for each invalid frame and each gap, as for `messages`.
+            on_rollback: Called if the node's logs were rolled back, as for `messages`.
+
+        Yields:
+            Lists of decrypted and verified messages. No list is empty.
+        """
+        _check_count("max_messages", max_messages)
+        _check_count("limit", limit)
+        start = parse_start(since)
+        cursor = self._create_cursor(durable)
+        groups = self._read(start, cursor, on_rejected, on_rollback, follow=follow, max_messages=max_messages)
+        async with cursor or nullcontext(), aclosing(groups):
+            async for messages in groups:
+                batch = list(messages)[:limit]
+                if not batch:
+                    continue
+                end = durable_bookmark_after(batch[-1])  # the caller may change the list
+                if limit is not None:
+                    limit -= len(batch)
+                yield batch
+                if cursor is not None:
+                    await cursor.advance(end)
+                if limit == 0:
+                    return
+
+    def _create_cursor(self, name: str | None) -> DurableCursor | None:
         state_path = self._context.flusher.trust_store.path
-        cursor = None if durable is None else DurableCursor(state_path, self.id, durable, self._sync_output)
-        async with cursor or nullcontext():
-            if cursor is not None:
-                start = cursor.resume(start)
-            async with aclosing(self._read(start, cursor, on_rejected, on_rollback, follow=follow)) as frames:
-                async for messages in frames:
-                    for message in messages:
-                        yield message
-                        if cursor is not None:
-                            await cursor.advance(durable_bookmark_after(message))
-                        if limit is not None and (limit := limit - 1) == 0:
-                            return
+        return None if name is None else DurableCursor(state_path, self.id, name, self._sync_output)
 
     async def _read(
         self,
@@ -383,15 +439,19 @@ class Room:
         on_rollback: Callable[[VerificationError], None] | None,
         *,
         follow: bool,
+        max_messages: int | None = None,
     ) -> AsyncGenerator[Iterable[Message]]:
-        """Yield each frame's messages, with a new reader after each rollback of the logs."""
+        """Yield each frame's messages, or groups of up to `max_messages`. A rollback of the logs needs a new reader."""
+        if cursor is not None:
+            start = cursor.resume(start)
         on_rejected = on_rejected or log_rejection
         loss_reporter = None if cursor is None else LossReporter(self.id, cursor, on_rejected)
         while True:
             with self._open_reader(on_rejected, start, follow=follow) as reader:
                 reader.loss_reporter = loss_reporter
+                batches = reader.batches() if max_messages is None else group_frames(reader, max_messages)
                 try:
-                    async with aclosing(reader.batches()) as batches:
+                    async with aclosing(batches):
                         async for batch in batches:
                             if cursor is not None and batch.start is not None:
                                 await cursor.reset(batch.start.bookmark)
@@ -1051,6 +1111,11 @@ class Room:
             ForbiddenError: This identity may not delete the file.
         """
         await self._blobs.delete(blob)
+
+
+def _check_count(name: str, value: int | None) -> None:
+    if value is not None and value < 1:
+        raise InvalidInputError(f"{name} must be at least 1, got {value}")
 
 
 def check_deletable(room: Room, message: Message) -> None:

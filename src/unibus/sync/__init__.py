@@ -507,6 +507,39 @@ class Room(_Wrapper[unibus.Room]):
                     yield to_blocking_message(message, run)
 
     @fail_after_interrupt
+    def batches(
+        self,
+        since: StartPosition = "now",
+        *,
+        follow: bool = True,
+        durable: str | None = None,
+        max_messages: int = 1000,
+        limit: int | None = None,
+        on_rejected: Callable[[unibus.RejectedFrame], None] | None = None,
+        on_rollback: Callable[[VerificationError], None] | None = None,
+        timeout: float | None = None,
+    ) -> Generator[list[Message]]:
+        """Read messages in order, in lists that suit one transaction or one request.
+
+            for batch in room.batches("start", durable="archiver"):
+                save([message.data for message in batch])
+
+        `timeout` is the seconds to wait for each batch. The other arguments and the errors are the same as for
+        `unibus.Room.batches`.
+        """
+        batches = self._aio.batches(
+            since,
+            follow=follow,
+            durable=durable,
+            max_messages=max_messages,
+            limit=limit,
+            on_rejected=on_rejected,
+            on_rollback=on_rollback,
+        )
+        for batch in _iterate(self._thread, batches, timeout):
+            yield _messages(self, batch)
+
+    @fail_after_interrupt
     def signals(
         self,
         *,

@@ -58,6 +58,11 @@ class Inbox:
         self._put_count = 0
         self._probe: Callable[[], Awaitable[bool]] = _report_no_delay
 
+    @property
+    def has_frame(self) -> bool:
+        """Whether the next message has arrived, and is a frame. No other message has a payload."""
+        return bool(self._messages and self._messages[0] and self._messages[0].data)
+
     def confirm_timeouts(self, probe: Callable[[], Awaitable[bool]]) -> None:
         """Await `probe` before each timeout, because on a slow link a message can be queued behind megabytes.
 

@@ -165,6 +165,11 @@ class RoomReader:
         return self._cursor.bookmark
 
     @property
+    def has_buffered_frame(self) -> bool:
+        """Whether the next frame has already arrived."""
+        return self._inbox.has_frame
+
+    @property
     def _retention(self) -> RoomRetention:
         return self._replica.rooms[self._room].retention
 

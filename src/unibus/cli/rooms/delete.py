@@ -117,7 +117,7 @@ def _count(messages: int) -> str:
 
 def _show(messages: list[Message]) -> None:
     for message in messages[:MAX_SHOWN]:
-        print_message(message, as_json=False, with_position=True)
+        print_message(message, sys.stdout, as_json=False, with_position=True)
         sys.stdout.flush()
     if len(messages) > MAX_SHOWN:
         print_line(f"and {len(messages) - MAX_SHOWN:,} more")

@@ -151,7 +151,7 @@ def test_durable_refuses_a_pipe(ada, room, kind):
     with ours, theirs:
         result = ada.finish(ada.start(*tail, stdout=subprocess.PIPE if kind == "pipe" else theirs.fileno()))
     assert (result.status, result.out) == (2, "")
-    assert all(advice in result.err for advice in ("unibus work", "--at-most-once", "container", "SSH"))
+    assert all(advice in result.err for advice in ("--exec -- PROGRAM", "--at-most-once", "container", "SSH"))
     assert ada.finish(ada.start(*tail, "--at-most-once")).out.endswith("unseen\n")
     assert ada.run_ok(*tail) == ""
 

@@ -17,7 +17,7 @@ from unibus._errors import StorageUnavailableError, describe_os_error
 from unibus._util.durations import parse_time
 from unibus._util.tasks import cancel_tasks, for_each, wait_first
 from unibus._util.usage import NameList
-from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
+from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes, run_with_cleanup
 from unibus.cli.output import (
     examples,
     print_note,
@@ -25,6 +25,7 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.rooms.tail.printer import Printer, report_rejected
+from unibus.cli.rooms.tail.program import MAX_MESSAGES, Program
 from unibus.cli.rooms.tail.selection import RoomSelection
 from unibus.errors import (
     BusRestoredError,
@@ -37,10 +38,22 @@ lazy from unibus.client.room import ignore_requests, sync_before_cursor
 
 DEFAULT_LAST = 10
 _LATEST_TIMEOUT = 30.0  # seconds for each request, which may wait behind other users' requests
+_PROGRAM = "unibus.tail.program"  # in click's `Context.meta`
+
+
+class _TailCommand(click.Command):
+    """With --exec, the arguments after `--` are a program instead of further rooms."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if "--" in args and "--exec" in args[: (end := args.index("--"))]:
+            ctx.meta[_PROGRAM] = args[end + 1 :]
+            args = args[:end]
+        return super().parse_args(ctx, args)
 
 
 @click.command(
     "tail",
+    cls=_TailCommand,
     epilog=examples(
         "unibus tail ops",
         "unibus tail ops -n 20 --no-follow",
@@ -49,6 +62,7 @@ _LATEST_TIMEOUT = 30.0  # seconds for each request, which may wait behind other 
         "unibus tail fleet --latest",
         "unibus tail readings --raw | jq .celsius",
         "unibus tail ops --durable archiver >> ops.log",
+        "unibus --json tail ops --durable loader --exec -- ./load.sh",
         "unibus --json tail ops --since 17.0 --limit 100",
     ),
 )
@@ -64,6 +78,12 @@ _LATEST_TIMEOUT = 30.0  # seconds for each request, which may wait behind other 
     "--durable",
     metavar="NAME",
     help="Resume where the last tail with this name stopped. The first run begins at --since.",
+)
+@click.option(
+    "--exec",
+    "execute",
+    is_flag=True,
+    help="With --durable, run the program after -- for each batch of messages, with the batch as its standard input.",
 )
 @click.option(
     "--at-most-once",
@@ -93,6 +113,7 @@ def command(
     last: int | None,
     since: str | None,
     durable: str | None,
+    execute: bool,
     at_most_once: bool,
     limit: int | None,
     no_follow: bool,
@@ -113,26 +134,41 @@ def command(
     --raw, that warning goes to standard error.
 
     With --durable, a message counts as processed once it is written to a file, a terminal or systemd's journal. A pipe
-    cannot confirm processing, so it needs --at-most-once. To give every message to a program, use `unibus work`.
+    cannot confirm processing, so it needs --at-most-once.
+
+    To give every message to a program, end the command with `--exec -- PROGRAM [ARGUMENT]...`. The program runs once
+    for each batch of up to 10,000 messages, which it reads in the format of a pipe, from an unnamed temporary file.
+    Status 0 moves the cursor past the batch. Any other status ends the command with status 1, and the next run gets
+    those messages again.
 
     With several rooms or --all, each message names its room, and the options apply to each room separately. Messages
     are in order within a room, but not across rooms. If a room cannot be read, the other rooms continue, and the exit
     status is not 0.
     """
     _check_options(last, since, durable, limit, no_follow=no_follow, signals=signals, latest=latest)
-    _check_durable(durable, at_most_once=at_most_once)
-    if raw:
-        _check_raw(as_json=cli.json, positions=positions)
+    program = _select_program(durable, execute=execute, at_most_once=at_most_once)
+    output = sys.stdout if program is None else program.input
+    _check_raw(raw=raw, as_json=cli.json, positions=positions, is_terminal=output.isatty())
     selection = _select_rooms(room, limit, all_rooms=all_rooms)
     is_default = (last, since, durable, limit) == (None,) * 4
     if is_default and (no_follow or sys.stdout.isatty()):
         last = DEFAULT_LAST
     printer = Printer(
-        selection, as_json=cli.json, with_position=positions and not signals, raw=raw, is_durable=durable is not None
+        selection,
+        output,
+        as_json=cli.json,
+        with_position=positions and not signals,
+        raw=raw,
+        is_durable=durable is not None and program is None,
     )
     if latest:
         cli.wait_for_bus(_LATEST_TIMEOUT)
         run(_read_rooms(cli, selection, printer, None, lambda _, __, room: printer.print_latest(room), follow=False))
+        return
+
+    if program is not None:
+        feed = partial(_feed_program, program, printer, selection, durable, limit, follow=not no_follow)
+        run_with_cleanup(_read_rooms(cli, selection, printer, since, feed, follow=not no_follow))
         return
 
     async def print_room(client: Client, start: StartPosition, target: Room) -> None:
@@ -171,6 +207,49 @@ def command(
     run(run_until_stdout_closes(read))
 
 
+async def _feed_program(
+    program: Program,
+    printer: Printer,
+    selection: RoomSelection,
+    durable: str | None,
+    limit: int | None,
+    client: Client,
+    start: StartPosition,
+    room: Room,
+    *,
+    follow: bool,
+) -> None:
+    printer.note_new_hosts(room)
+    sync_before_cursor(room, _sync_output)  # the program shares this command's standard output
+    batches = room.batches(
+        start,
+        follow=follow,
+        durable=durable,
+        max_messages=MAX_MESSAGES,
+        limit=limit,
+        on_rejected=partial(report_rejected, selection.prefix(room)),
+        on_rollback=_report_rollback if follow else None,
+    )
+    async with aclosing(batches):
+        async for batch in batches:
+            await program.process(batch, partial(printer.print, client, room))
+
+
+def _select_program(durable: str | None, *, execute: bool, at_most_once: bool) -> Program | None:
+    """Return the program of --exec. Without that option, check that standard output suits --durable."""
+    if not execute:
+        _check_durable(durable, at_most_once=at_most_once)
+        return None
+    arguments = click.get_current_context().meta.get(_PROGRAM)
+    if not arguments:
+        raise click.UsageError("--exec needs a program at the end of the command, as in --exec -- ./load.sh")
+    if durable is None:
+        raise click.UsageError("--exec needs --durable NAME, under which the program's progress is saved")
+    if at_most_once:
+        raise click.UsageError("--exec skips no message, so omit --at-most-once")
+    return Program(arguments)
+
+
 def _check_options(
     last: int | None,
     since: str | None,
@@ -202,8 +281,8 @@ def _check_durable(durable: str | None, *, at_most_once: bool) -> None:
         raise click.UsageError("standard output is closed, so --durable would skip messages that nobody has seen")
     if _is_output_piped() and not at_most_once:
         raise click.UsageError(
-            "--durable would skip messages if the program that reads this pipe died. Use `unibus work` to give every "
-            "message to a program, append to a file with >>, or accept the loss with --at-most-once. In a container "
+            "--durable would skip messages if the program that reads this pipe died. Give every message to a program "
+            "with --exec -- PROGRAM, append to a file with >>, or accept the loss with --at-most-once. In a container "
             "and over SSH, standard output is a pipe too"
         )
 
@@ -227,10 +306,10 @@ def _sync_output() -> None:
         raise StorageUnavailableError(f"cannot sync standard output, so the cursor was not saved: {reason}") from error
 
 
-def _check_raw(*, as_json: bool, positions: bool) -> None:
-    if as_json or positions:
+def _check_raw(*, raw: bool, as_json: bool, positions: bool, is_terminal: bool) -> None:
+    if raw and (as_json or positions):
         raise click.UsageError(f"--raw cannot be combined with {'--json' if as_json else '--positions'}")
-    if sys.stdout.isatty():
+    if raw and is_terminal:
         raise click.UsageError("--raw needs a pipe or a file, because a payload could control the terminal")
 
 

@@ -1,10 +1,9 @@
-"""Writes one message as text or as JSON. The caller flushes standard output."""
+"""Writes one message as text or as JSON. The caller flushes the output."""
 
-import sys
 from dataclasses import asdict
 from datetime import date, datetime
 from functools import cache, lru_cache
-from typing import TypeGuard
+from typing import TextIO, TypeGuard
 
 import unibus
 from unibus._util.text import join
@@ -23,11 +22,6 @@ lazy from unibus.model.sizes import format_size
 _NORMAL_PRIORITY = 3
 
 
-def write_line(text: str) -> None:
-    """Add a line to the buffer of standard output."""
-    sys.stdout.write(f"{text}\n")
-
-
 def time_to_show(message: Message | Signal) -> datetime:
     """Return when a message was written. Signals never wait in a spool."""
     return message.created_at if isinstance(message, unibus.Message) else message.sent_at
@@ -44,12 +38,13 @@ _format_iso = lru_cache(maxsize=1)(datetime.isoformat)
 
 
 @cache
-def _is_terminal() -> bool:
-    return sys.stdout.isatty()
+def _is_terminal(output: TextIO) -> bool:
+    return output.isatty()
 
 
 def print_message(
     message: Message | Signal,
+    output: TextIO,
     *,
     as_json: bool,
     with_position: bool = False,
@@ -62,10 +57,12 @@ def print_message(
     `revoked` means that the sender's device is revoked now. `room` is the room and the text for its column.
     """
     if as_json:
-        write_line(format_json(_to_json(message, revoked=revoked, room=room[0] if room else None)))
+        line = format_json(_to_json(message, revoked=revoked, room=room[0] if room else None))
+        output.write(f"{line}\n")
     else:
         _print_text(
             message,
+            output,
             with_position=with_position,
             with_date=with_date,
             revoked=revoked,
@@ -76,7 +73,13 @@ def print_message(
 
 
 def _print_text(
-    message: Message | Signal, *, with_position: bool, with_date: bool, revoked: bool, room_column: str | None
+    message: Message | Signal,
+    output: TextIO,
+    *,
+    with_position: bool,
+    with_date: bool,
+    revoked: bool,
+    room_column: str | None,
 ) -> None:
     day, time = split_local_time(time_to_show(message))
     if with_date:
@@ -87,11 +90,11 @@ def _print_text(
         time += f"  {room_column}"
     sender = f"{message.handle} (revoked device)" if revoked else message.handle
     priority, title, parts = _describe(message) if _has_headers(message) else (_NORMAL_PRIORITY, "", [message.text])
-    if _is_terminal():
+    if _is_terminal(output):
         print_columns(time, priority, sender, title, join(parts))
     else:
         heading = f"{title}:" if title else ""
-        write_line(f"{time}  {sender}  {sanitize(join([heading, *parts], ' '))}")
+        output.write(f"{time}  {sender}  {sanitize(join([heading, *parts], ' '))}\n")
 
 
 def _has_headers(message: Message | Signal) -> TypeGuard[Message]:

@@ -1,10 +1,10 @@
 """Prints the messages of `unibus tail`, with notes about deletions, questions and web hosts."""
 
 import asyncio
-import sys
 from collections import defaultdict, deque
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from typing import TextIO
 
 import unibus
 from unibus._util.files import shell_quote
@@ -18,7 +18,7 @@ from unibus.cli.output import (
     sanitize,
     with_global_options,
 )
-from unibus.cli.rooms.tail.formats import print_message, split_local_time, time_to_show, write_line
+from unibus.cli.rooms.tail.formats import print_message, split_local_time, time_to_show
 from unibus.cli.rooms.tail.selection import RoomSelection
 from unibus.errors import (
     UnibusError,
@@ -37,9 +37,17 @@ class Printer:
     """Prints messages, and a notice when a printed one is deleted or a web host can read the room."""
 
     def __init__(
-        self, selection: RoomSelection, *, as_json: bool, with_position: bool, raw: bool, is_durable: bool
+        self,
+        selection: RoomSelection,
+        output: TextIO,
+        *,
+        as_json: bool,
+        with_position: bool,
+        raw: bool,
+        is_durable: bool,
     ) -> None:
         self._selection = selection
+        self._output = output
         self._as_json = as_json
         self._with_position = with_position
         self._raw = raw
@@ -65,10 +73,10 @@ class Printer:
             day, _ = split_local_time(time_to_show(message))
             if day != self._day:
                 self._day = day
-                write_line(str(day))
+                self._output.write(f"{day}\n")
         self._write(room, message)
         if self._is_durable:
-            sys.stdout.flush()
+            self._output.flush()
         else:
             self._has_output.set()
         if isinstance(message, unibus.Message):
@@ -77,11 +85,11 @@ class Printer:
                 _explain_question(message.id, message.question, client, self._selection.names[room])
 
     async def flush_when_idle(self) -> None:
-        """Flush standard output whenever reading pauses, so that messages which arrive together share a write."""
+        """Flush the output whenever reading pauses, so that messages which arrive together share a write."""
         while True:
             await self._has_output.wait()
             self._has_output.clear()
-            sys.stdout.flush()
+            self._output.flush()
 
     async def print_latest(self, room: Room) -> None:
         """Print each member's latest message, and then the members who can send but have no message."""
@@ -105,7 +113,7 @@ class Printer:
             if isinstance(message, unibus.Message) and revoked:
                 prefix = self._selection.prefix(room)
                 print_note(f"{prefix}message {message.position} is from a revoked device of {message.handle}")
-            sys.stdout.buffer.write(message.data + b"\n")
+            self._output.buffer.write(message.data + b"\n")
             return
         origin = None
         if self._selection.is_several:
@@ -113,6 +121,7 @@ class Printer:
             origin = room, shell_quote(self._selection.names[room]).ljust(self._selection.width)
         print_message(
             message,
+            self._output,
             as_json=self._as_json,
             with_position=self._with_position,
             with_date=with_date,

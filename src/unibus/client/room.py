@@ -1,6 +1,7 @@
 """The public `Room` class: messages, signals, members and files."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext, suppress
 from datetime import UTC, datetime
@@ -21,7 +22,7 @@ from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture, check_size
 from unibus.client._sending.idempotency import IdempotentSender, check_key
 from unibus.client._sending.outbox import Outbox
-from unibus.client._state.cursors import DurableCursor
+from unibus.client._state.cursors import DurableCursor, SavedCursor
 from unibus.client.messages import (
     Attachable,
     Bookmark,
@@ -65,6 +66,7 @@ lazy from unibus.client._queues.queue import Queue
 lazy from unibus.client._reading.cursor import RewindRange
 lazy from unibus.client._reading.grouping import group_frames
 lazy from unibus.client._reading.history import measure_messages_per_frame, read_page
+lazy from unibus.client._reading.lag import Lag, measure_lag
 lazy from unibus.client._reading.latest import LatestReader
 lazy from unibus.client._reading.losses import LossReporter
 lazy from unibus.client._reading.own_messages import OwnMessageFollower
@@ -442,8 +444,8 @@ class Room:
         max_messages: int | None = None,
     ) -> AsyncGenerator[Iterable[Message]]:
         """Yield each frame's messages, or groups of up to `max_messages`. A rollback of the logs needs a new reader."""
-        if cursor is not None:
-            start = cursor.resume(start)
+        if cursor is not None and cursor.bookmark is not None:
+            start = cursor.bookmark
         on_rejected = on_rejected or log_rejection
         loss_reporter = None if cursor is None else LossReporter(self.id, cursor, on_rejected)
         while True:
@@ -1155,6 +1157,18 @@ def ignore_requests(room: Room) -> None:
 def sync_before_cursor(room: Room, sync_output: Callable[[], None]) -> None:
     """Call `sync_output` in a thread before each save of a durable cursor. Its `UnibusError` prevents the save."""
     room._sync_output = sync_output  # noqa: SLF001 - not public API
+
+
+async def fetch_lag(room: Room, cursor: SavedCursor) -> Lag:
+    """Find a durable reader's first unread message, without disturbing the reader, and return the reader's lag."""
+    reader = RoomReader(room._context, room.id, lambda _: None, cursor.bookmark, follow=False, peek=True)  # noqa: SLF001 - not public API
+    first_unread_at = None
+    async with aclosing(reader.batches()) as batches:
+        async for batch in batches:
+            if message := next(iter(batch.messages), None):
+                first_unread_at = frame_of(message).checkpoint.stored_at / 1_000_000
+                break
+    return measure_lag(first_unread_at, cursor.kept_up_at, room.retention.max_age, time.time())
 
 
 def is_deleted(room: Room, sender_id: str, message_id: str) -> bool:

@@ -5,6 +5,7 @@ session proves such a loss. But a command such as `unibus send` starts a new ses
 say what it has removed. Without a gap, the reader can only tell that it was far enough behind to have lost messages.
 """
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,13 +14,14 @@ from unibus._errors import FramesExpiredError
 from unibus._util.durations import spell_period
 from unibus.client._checkpoint import Checkpoint
 from unibus.client._reading.delivery import DeliveredFrame, Idle
-from unibus.client._reading.lag import save_interval
 from unibus.client._state.cursors import DurableCursor
 from unibus.client.messages import RejectedFrame
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.bodies import RoomRetention
 from unibus.model.sizes import format_size
 
+MAX_SAVE_INTERVAL = 3600.0  # seconds between two saves of an idle reader's cursor
+SAVES_PER_AGE_LIMIT = 10
 _ADVICE = "read more often, or ask a room owner to raise the limit"
 
 
@@ -86,17 +88,13 @@ class LossReporter:
         if self._backlog is not None:
             self._backlog.add(len(event.data))
 
-    async def record_processed(self, event: DeliveredFrame | Idle, retention: RoomRetention, age: float) -> None:
-        """Record the time if nothing is left to read. In a quiet room, only that shows that the reader has kept up.
-
-        `age` is the seconds since `event` arrived. A slow reader may have received later frames meanwhile.
-        """
+    async def record_processed(self, event: DeliveredFrame | Idle, retention: RoomRetention) -> None:
+        """Record the time if nothing is left to read. In a quiet room, only that shows that the reader has kept up."""
         if isinstance(event, DeliveredFrame) and event.pending:
             return
         self._has_reported = False
-        now = time.time()
-        self._cursor.read_until = now - age
-        await self._cursor.mark_caught_up(now, save_interval(retention.seconds))
+        save_interval = min(MAX_SAVE_INTERVAL, (retention.seconds or math.inf) / SAVES_PER_AGE_LIMIT)
+        await self._cursor.mark_caught_up(time.time(), save_interval)
 
     def report_gap(self, sequence: int, sender: str, handle: str, frames: int) -> None:
         """Report a gap after a frame that this identity has received, in a room whose limits can explain the gap."""

@@ -106,7 +106,8 @@ class RoomReader:
         follow: Keep waiting for messages after those that are already stored, and wait out any outage.
         source: The room through which the messages are replied to and deleted.
         queue_events: Also return the claims and other events of queue groups.
-        own_frames: Read only the frames of this identity's user.
+        own_frames: Read only the frames of this identity's user. The reader then only peeks.
+        peek: Neither use nor change the identity's replay state, which its other readers share.
         clock: Returns Unix seconds.
     """
 
@@ -130,10 +131,11 @@ class RoomReader:
         source: MessageRoom | None = None,
         queue_events: bool = False,
         own_frames: bool = False,
+        peek: bool = False,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        # A shared replay state would record the frames of other users as read.
-        replay_state = ReplayState() if own_frames else context.flusher.trust_store.get_replay_state(room)
+        # With `own_frames`, the shared replay state would record the frames of other users as read.
+        replay_state = ReplayState() if peek or own_frames else context.flusher.trust_store.get_replay_state(room)
         self._filter = {"own": True} if own_frames else {}
         self._cursor = ReadCursor(since, follow=follow, last_verified=replay_state.last_contiguous)
         self._follow = follow
@@ -149,7 +151,7 @@ class RoomReader:
         self._decryptor = FrameDecryptor(context, room, self._validator)
         self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
-        self._received_at = 0.0  # arrival time of the current frame or idle notice
+        self._received_at = 0.0  # arrival time of the current frame
         self._refusal = ""  # why the node told the latest delivery request to try again
         self._denials = 0  # denied delivery requests since a delivery last opened or the room's log grew
         # Epochs whose broken link to the previous key was reported. One link can affect millions of frames.
@@ -195,8 +197,7 @@ class RoomReader:
                     if isinstance(event, DeliveredFrame):
                         yield Batch(messages=await self._process_with_retry(event))
                     if self.loss_reporter is not None:
-                        age = time.monotonic() - self._received_at
-                        await self.loss_reporter.record_processed(event, self._retention, age)
+                        await self.loss_reporter.record_processed(event, self._retention)
                     if self._cursor.step(event):
                         return
         finally:
@@ -360,7 +361,6 @@ class RoomReader:
         self.open_delivery = OpenDelivery(connection, self._token or "", state.numbering)
         try:
             if self._cursor.is_at_end(state.last_sequence):
-                self._received_at = time.monotonic()
                 yield Idle(state.last_sequence)  # without waiting for the consumer's idle heartbeat
             while True:
                 started_at = self._clock()

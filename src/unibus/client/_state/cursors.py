@@ -6,7 +6,6 @@ import re
 import threading
 import time
 from collections.abc import Callable
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -40,8 +39,6 @@ class DurableCursor:
         bookmark: After the last processed message, if any.
         caught_up_at: When the reader last had nothing left to read or was told of a loss, in Unix seconds. For a new
             cursor, and for a file without this member, it is when the cursor was opened.
-        read_until: The reader has processed everything that it could read at this time, in Unix seconds, or 0. Unlike
-            `caught_up_at`, which prevents a second report of a loss, it advances only by reading.
     """
 
     def __init__(
@@ -55,14 +52,12 @@ class DurableCursor:
             raise InvalidInputError("a durable cursor is kept beside the state file: pass state= to connect()")
         self.bookmark: Bookmark | None = None
         self.caught_up_at = time.time()
-        self.read_until = 0.0
         self._name = name
         self._sync_output = sync_output
         self._path = ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
         self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
         self._saved_caught_up_at = 0.0
-        self._saved_read_until = 0.0
         self._loop = asyncio.get_running_loop()
         self._write_lock = threading.Lock()  # a write continues in its thread after a cancellation
         self._due_at: float | None = None
@@ -90,15 +85,6 @@ class DurableCursor:
         self.bookmark = self._saved = _parse_bookmark(members)
         if "caught_up_at" in members:
             self.caught_up_at = self._saved_caught_up_at = float(members["caught_up_at"])
-        self.read_until = self._saved_read_until = _parse_read_until(members)
-
-    def resume(self, start: Bookmark | datetime | None) -> Bookmark | datetime | None:
-        """Return where to read from. Only a new cursor begins at `start`, for which None means now."""
-        if self.bookmark is not None:
-            return self.bookmark
-        if not isinstance(start, Bookmark):
-            self.read_until = time.time() if start is None else min(time.time(), start.timestamp())
-        return start
 
     async def __aexit__(self, *_: object) -> None:
         try:
@@ -125,8 +111,7 @@ class DurableCursor:
     async def mark_caught_up(self, now: float, save_interval: float) -> None:
         """Record that nothing is left to read. That alone causes a write only every `save_interval` seconds."""
         self.caught_up_at = now
-        unsaved = max(abs(now - self._saved_caught_up_at), abs(self.read_until - self._saved_read_until))
-        if self.bookmark is not None and unsaved >= save_interval:
+        if self.bookmark is not None and abs(now - self._saved_caught_up_at) >= save_interval:
             self._saved = None  # makes the next save write the unchanged bookmark too
             await self.advance(self.bookmark)
 
@@ -151,22 +136,21 @@ class DurableCursor:
         with self._write_lock:
             bookmark = self.bookmark  # the event loop may advance it meanwhile
             caught_up_at = self.caught_up_at
-            read_until = self.read_until
             if bookmark and bookmark != self._saved:
                 if self._sync_output is not None:
                     self._sync_output()
-                _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at, "read_until": read_until})
+                _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at})
                 self._saved = bookmark
                 self._saved_caught_up_at = caught_up_at
-                self._saved_read_until = read_until
 
 
 class SavedCursor(NamedTuple):
-    """A cursor's file. The reader has processed everything up to `read_until` (Unix seconds), or nothing if None."""
+    """A cursor's file. The reader had missed nothing up to `kept_up_at` (Unix seconds), if the file tells."""
 
     room: str
     name: str
-    read_until: float | None
+    bookmark: Bookmark
+    kept_up_at: float | None
 
 
 def list_cursors(state_path: Path) -> tuple[list[SavedCursor], list[UnibusError]]:
@@ -195,17 +179,12 @@ def list_cursors(state_path: Path) -> tuple[list[SavedCursor], list[UnibusError]
 
 
 def _parse_saved(room: str, name: str, members: dict[str, Any]) -> SavedCursor:
-    read_until = _parse_read_until(members)
-    checkpoint = _parse_bookmark(members).checkpoint
+    bookmark = _parse_bookmark(members)
+    if "caught_up_at" not in members:
+        return SavedCursor(room, name, bookmark, None)
     # In a busy room, a reader can keep up although another frame is always waiting.
-    if checkpoint.sent_at:  # until the first message, `stored_at` may be when the reader started
-        read_until = max(read_until, checkpoint.stored_at / 1_000_000)
-    return SavedCursor(room, name, read_until or None)
-
-
-def _parse_read_until(members: dict[str, Any]) -> float:
-    """In a file without `read_until`, a report of loss looks like catching up."""
-    return float(members.get("read_until", members.get("caught_up_at", 0)))
+    kept_up_at = max(float(members["caught_up_at"]), bookmark.checkpoint.stored_at / 1_000_000)
+    return SavedCursor(room, name, bookmark, kept_up_at)
 
 
 def _parse_bookmark(members: dict[str, Any]) -> Bookmark:

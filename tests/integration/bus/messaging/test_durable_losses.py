@@ -15,8 +15,9 @@ import pytest_asyncio
 from tests.support.bus import RunningBus
 from tests.support.polling import eventually
 from unibus import Room
-from unibus.client._reading import losses, reader
-from unibus.client._reading.lag import Lag, measure_lag
+from unibus.client import room as room_module
+from unibus.client._reading import losses
+from unibus.client._reading.lag import Lag
 from unibus.client._sending import sealer
 from unibus.client._state import cursors
 from unibus.client.messages import RejectedFrame
@@ -59,9 +60,9 @@ class Scenario:
         await self.room.set_retention(max_age=None, max_bytes=None)
         await self.room.set_retention(max_age=None, max_bytes=MAX_BYTES)
 
-    def measure_lag(self) -> Lag:
+    async def fetch_lag(self) -> Lag:
         (cursor,), _ = cursors.list_cursors(self.state)
-        return measure_lag(cursor.read_until, MAX_AGE, time.time() + self.elapsed)
+        return await room_module.fetch_lag(self.room, cursor)
 
     @property
     def cursor_path(self) -> Path:
@@ -77,7 +78,7 @@ async def scenario(
         room = await ada.create_room(room_name, "since-join")
         await room.add("bob")
         scenario = Scenario(shared_bus, room, tmp_path / "state")
-        for module in (losses, cursors):
+        for module in (losses, cursors, room_module):
             monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: time.time() + scenario.elapsed))
         yield scenario
 
@@ -150,45 +151,41 @@ async def test_a_report_of_loss_does_not_look_like_catching_up(scenario: Scenari
     await scenario.send_separately(0, 1)
     scenario.elapsed += MAX_AGE + 1
     _, (_report,) = await scenario.run_reader(limit=1)
-    assert scenario.measure_lag().is_behind
+    assert (await scenario.fetch_lag()).is_behind
     await scenario.run_reader()
-    assert scenario.measure_lag() == Lag(0, is_behind=False)
+    assert await scenario.fetch_lag() == Lag(0, is_behind=False)
 
 
-async def test_a_reader_that_is_never_idle_shows_no_lag(scenario: Scenario) -> None:
-    scenario.elapsed = -MAX_AGE
+async def test_lag_is_the_age_of_the_first_unread_message(scenario: Scenario) -> None:
     await scenario.run_reader()
-    scenario.elapsed = 0
-    assert scenario.measure_lag().is_behind
-    await scenario.send_separately(0, 1)
+    before_send = time.time()
+    await asyncio.gather(*map(scenario.room.send_nowait, ("read", "unread")))
+    after_send = time.time()
+    await scenario.room.send("newer")
     await scenario.run_reader(limit=1)
-    assert scenario.measure_lag() == Lag(0, is_behind=False)
+    asked_at = time.time()
+    lag = await scenario.fetch_lag()
+    assert asked_at - after_send <= lag.seconds <= time.time() - before_send
 
 
-async def test_a_new_reader_that_fails_on_its_first_message_has_not_caught_up(scenario: Scenario) -> None:
+async def test_hidden_and_deleted_messages_are_no_lag(scenario: Scenario) -> None:
+    await scenario.run_reader()
+    await scenario.room.queue("mail").enqueue("hidden", delay=60)
+    (message,) = await scenario.room.frame_messages(await scenario.room.send("deleted"))
+    await message.delete()
+    assert await scenario.fetch_lag() == Lag(0, is_behind=False)
+
+
+async def test_a_reader_that_is_stuck_on_a_message_is_behind(scenario: Scenario) -> None:
+    await scenario.room.set_retention(max_age=MAX_AGE, max_bytes=None)
     await scenario.room.send("first")
     async with scenario.bus.connect_as("bob", scenario.state) as bob:
         room = await bob.room(scenario.room.id)
         async with aclosing(room.messages("start", durable="log")) as messages:
             await anext(messages)
-    assert scenario.measure_lag() == Lag(None, is_behind=True)
-
-
-async def test_a_reader_that_is_stuck_on_a_live_message_is_behind(
-    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The node says that nothing is pending with each live frame, even if the frame then waits in the reader."""
-    later = SimpleNamespace(time=time.time, monotonic=lambda: time.monotonic() + scenario.elapsed)
-    monkeypatch.setattr(reader, "time", later)
-    await scenario.run_reader()
-    async with scenario.bus.connect_as("bob", scenario.state) as bob:
-        room = await bob.room(scenario.room.id)
-        await scenario.room.send("first")
-        async for message in room.messages(durable="log", limit=2):
-            if message.text == "first":
-                await scenario.room.send("second")
-                scenario.elapsed += 0.6 * MAX_AGE
-    assert scenario.measure_lag().is_behind
+            assert not (await scenario.fetch_lag()).is_behind
+            scenario.elapsed += 0.6 * MAX_AGE
+            assert (await scenario.fetch_lag()).is_behind
 
 
 async def test_a_frame_that_was_stored_late_and_has_expired_is_reported(
@@ -223,7 +220,7 @@ async def test_an_idle_follower_saves_that_it_has_kept_up(scenario: Scenario) ->
         scenario.elapsed += 0.8 * MAX_AGE
         moved_at = time.time() + scenario.elapsed
         await eventually(lambda: json.loads(scenario.cursor_path.read_text())["caught_up_at"] >= moved_at)
-        assert scenario.measure_lag() == Lag(0, is_behind=False)
+        assert await scenario.fetch_lag() == Lag(0, is_behind=False)
         follower.cancel()
         await asyncio.wait([follower])
     scenario.elapsed += 0.8 * MAX_AGE
@@ -235,7 +232,7 @@ async def test_the_cursor_of_an_older_release_is_not_warned(scenario: Scenario) 
     await scenario.room.send("first")
     await scenario.run_reader()
     members = json.loads(scenario.cursor_path.read_text())
-    del members["caught_up_at"], members["read_until"]
+    del members["caught_up_at"]
     scenario.cursor_path.write_text(json.dumps(members))
     scenario.elapsed += 2 * MAX_AGE
     assert await scenario.run_reader() == ([], [])

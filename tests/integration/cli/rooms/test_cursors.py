@@ -23,25 +23,30 @@ def test_stopped_reader_is_marked_beside_a_running_one(ada: CliUser, room: str) 
     ada.run_ok("tail", room, "--durable", "night.ly", "--since", "start", "--no-follow")
     path = find_cursor(ada, "night.ly")
     members = json.loads(path.read_text())
-    del members["read_until"]  # a stored file may lack it
-    path.write_text(json.dumps(members | {"caught_up_at": time.time() - 7 * HOUR}))
+    members["checkpoint"][1] = 0  # when the reader's last frame was stored
+    path.write_text(json.dumps(members | {"caught_up_at": time.time() - 13 * HOUR}))
     follower = ada.start("tail", room, "--durable", "live", "--at-most-once")
     wait_until(lambda: len(list(path.parent.glob("*.json"))) == 2, "the follower's cursor")
 
     assert [re.split("  +", line) for line in ada.run_quiet("room", "cursors").splitlines()] == [
-        ["room", "cursor", "caught up", "age limit"],
-        [room, "live", "within 60 min", "12 hours"],
-        [room, "night.ly", "7 h ago", "12 hours", "behind: unread messages can expire"],
+        ["room", "cursor", "lag", "age limit"],
+        [room, "live", "none", "12 hours"],
+        [room, "night.ly", "none", "12 hours", "behind: unread messages can expire"],
     ]
     interrupt(follower)
     ada.finish(follower)
 
+    before_send = time.time()
     ada.run_ok("send", room, "unread")
+    after_send = time.time()
+    ada.run_ok("send", room, "newer")
     files = {file: file.read_bytes() for file in [*path.parent.iterdir(), *ada.identity.parent.glob("*.state")]}
+    asked_at = time.time()
     live, nightly = ada.run_json("room", "cursors")
     assert {file: file.read_bytes() for file in files} == files
-    assert (live["name"], live["cursor"], live["lag_seconds"], live["behind"]) == (room, "live", 0, False)
-    assert (nightly["lag_seconds"] // HOUR, nightly["age_limit_seconds"], nightly["behind"]) == (7, 12 * HOUR, True)
+    assert (live["name"], live["cursor"], live["behind"]) == (room, "live", False)
+    assert asked_at - after_send <= live["lag_seconds"] <= time.time() - before_send + 1
+    assert (nightly["age_limit_seconds"], nightly["behind"]) == (12 * HOUR, True)
 
 
 def test_damaged_file_and_former_room_hide_no_other_cursor(ada: CliUser, room: str, add_user: UserFactory) -> None:

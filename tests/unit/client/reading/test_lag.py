@@ -1,29 +1,27 @@
-"""How far behind a saved cursor looks."""
+"""A reader's lag is the age of its first unread message."""
 
 import pytest
 
 from unibus.client._reading.lag import Lag, measure_lag
 
-NOW = 1_800_000_000
-WEEK = 7 * 86_400
+NOW = 1_800_000_000.0
+HOUR = 3600
 
 
 @pytest.mark.parametrize(
-    ("elapsed", "max_age", "expected"),
+    ("unread_for", "stopped_for", "max_age", "expected"),
     [
-        (8, 60, Lag(0, is_behind=False)),  # just before an idle reader's next save
-        (3602, WEEK, Lag(0, is_behind=False)),
-        (3602, None, Lag(0, is_behind=False)),
-        (-600, 60, Lag(0, is_behind=False)),  # the clock went back
-        (30, 60, Lag(30, is_behind=False)),
-        (31, 60, Lag(31, is_behind=True)),
-        (WEEK, None, Lag(WEEK, is_behind=False)),
+        (None, 0, HOUR, Lag(0, is_behind=False)),
+        (5, 0, None, Lag(5, is_behind=False)),
+        (-5, 0, None, Lag(0, is_behind=False)),  # the node's clock is ahead
+        (HOUR / 2, HOUR, HOUR, Lag(HOUR / 2, is_behind=False)),
+        (HOUR / 2 + 1, 0, HOUR, Lag(HOUR / 2 + 1, is_behind=True)),
+        (None, HOUR + 1, HOUR, Lag(0, is_behind=True)),  # the unread messages may all have expired
+        (None, 100 * HOUR, None, Lag(0, is_behind=False)),
+        (None, None, HOUR, Lag(0, is_behind=False)),
     ],
 )
-def test_lag_allows_for_the_save_interval(elapsed: int, max_age: int | None, expected: Lag) -> None:
-    assert measure_lag(NOW - elapsed, max_age, NOW) == expected
-
-
-def test_reader_that_never_got_past_the_oldest_message_is_behind() -> None:
-    assert measure_lag(None, WEEK, NOW) == Lag(None, is_behind=True)
-    assert measure_lag(None, None, NOW) == Lag(None, is_behind=False)
+def test_lag(unread_for, stopped_for, max_age, expected):
+    first_unread_at = None if unread_for is None else NOW - unread_for
+    kept_up_at = None if stopped_for is None else NOW - stopped_for
+    assert measure_lag(first_unread_at, kept_up_at, max_age, NOW) == expected

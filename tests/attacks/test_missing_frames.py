@@ -14,7 +14,7 @@ from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.frame_injection import inject_frame, withhold_frame
 from tests.support.internals import new_sealer
 from unibus import Client, Room
-from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError
+from unibus._errors import FrameInvalidError, FrameReorderedError, FrameReplayedError, FramesExpiredError
 from unibus.client.messages import Position
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.server.daemon.node import Node
@@ -149,13 +149,13 @@ async def test_retention_is_not_reported_as_a_gap(scenario: Scenario, tmp_path: 
         await scenario.room.send(f"m{number} {'.' * 20_000}")
     await scenario.room.set_retention(max_age=None, max_bytes=2**16)
     await scenario.room.set_retention(max_age=None, max_bytes=None)
-    for since in ("start", positions[2]):
+    for since, reports in {"start": [], positions[2]: [FramesExpiredError]}.items():
         async with (
             scenario.endpoint.connect_as("bob", state) as bob,
             tail(await bob.room(scenario.room.name), since) as second,
         ):
             assert [text[:2] for text in await second.wait_for(3)] == ["m7", "m8", "m9"]
-        assert rejections(second) == []
+        assert [error for _, error in rejections(second)] == reports
 
 
 async def test_late_joiner_sees_no_gap(scenario: Scenario) -> None:

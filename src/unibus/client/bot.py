@@ -42,6 +42,7 @@ from unibus.client._logs.replica import LogReplica
 from unibus.client._queues.queue import check_queue_name, screen_jobs
 from unibus.client._queues.verdicts import Run, Skip, Verdict, run_unless
 from unibus.client._signals.requests import Request
+from unibus.client._state.cursors import cursor_path
 from unibus.client.client import Client, connect
 from unibus.client.messages import Message, SignalPayload, bookmark_after, issued_at
 from unibus.client.outages import find_outage, outage_log, retry_outages
@@ -308,14 +309,23 @@ class Bot:
     async def _follow_rooms(self, on_ready: Callable[[], object]) -> None:
         self._log_failed = asyncio.Event()
         rooms = await self._start_workers()
+        new_rooms = [room.name for room in rooms if self._lacks_cursor(room)]  # before a worker creates the cursor
         if self._request_handler is not None:
             # The workers report their own errors.
             await asyncio.gather(*(room.listen() for room in rooms), return_exceptions=True)
         handle = self.client.user.handle
         log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
+        if new_rooms:
+            start = f"{self._first_run.astimezone():%Y-%m-%d %H:%M:%S}"
+            log.info("no saved position in %s: skipping what was sent before %s", ", ".join(new_rooms), start)
         on_ready()
         invited = asyncio.Event()
         await wait_first(self._follow_events(invited), self._answer_invitations(invited), self._retry_invalid_rooms())
+
+    def _lacks_cursor(self, room: Room) -> bool:
+        state_path = self.client._context.flusher.trust_store.path  # noqa: SLF001 - same package
+        needs_cursor = self._queue is None and bool(self._message_handlers or self._commands)
+        return needs_cursor and state_path is not None and not cursor_path(state_path, room.id, self._name).exists()
 
     async def _follow_events(self, invited: asyncio.Event) -> None:
         async with aclosing(

@@ -2,7 +2,7 @@
 
 import logging
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack, overload
@@ -771,3 +771,13 @@ def log_rejection(rejection: RejectedFrame) -> None:
         rejection.error.message,
         rejection.error.code,
     )
+
+
+def ignore_expiry(on_rejected: Callable[[RejectedFrame], None] = log_rejection) -> Callable[[RejectedFrame], None]:
+    """Wrap a callback for a reader that resumes at a position, but needs only the messages that the room still has."""
+
+    def report(rejection: RejectedFrame) -> None:
+        if not isinstance(rejection.error, FramesExpiredError):
+            on_rejected(rejection)
+
+    return report

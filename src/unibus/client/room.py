@@ -24,6 +24,7 @@ from unibus.client._sending.idempotency import IdempotentSender, check_key
 from unibus.client._sending.outbox import Outbox
 from unibus.client._state.cursors import DurableCursor, SavedCursor
 from unibus.client.messages import (
+    START,
     Attachable,
     Bookmark,
     Message,
@@ -346,8 +347,8 @@ class Room:
                 a crash, an exception or a `break`, the latest messages are delivered again. To process several
                 messages together, use `batches`.
             limit: Stop after this many messages. Unlike `break`, `limit` counts the last message as processed.
-            on_rejected: Called for each invalid frame and each gap. With `durable`, it is also called if the room's age
-                or size limit may have removed unread messages. The default logs a warning.
+            on_rejected: Called for each invalid frame and each gap. With `durable` or after a position, it is also
+                called if the room's age or size limit may have removed unread messages. The default logs a warning.
             on_rollback: Called with the error if the node's logs were rolled back. Reading then waits for
                 `unibus rollback accept`. By default the error is raised.
 
@@ -447,10 +448,12 @@ class Room:
         if cursor is not None and cursor.bookmark is not None:
             start = cursor.bookmark
         on_rejected = on_rejected or log_rejection
+        is_resuming = isinstance(start, Bookmark) and start.position != START
         loss_reporter = None if cursor is None else LossReporter(self.id, cursor, on_rejected)
         while True:
             with self._open_reader(on_rejected, start, follow=follow) as reader:
                 reader.loss_reporter = loss_reporter
+                reader.reports_expiry = is_resuming and cursor is None
                 batches = reader.batches() if max_messages is None else group_frames(reader, max_messages)
                 try:
                     async with aclosing(batches):

@@ -104,6 +104,7 @@ async def check_bot(room: unibus.Room) -> None:
     try:
         assert bot.stderr is not None
         assert b"running as alice in ops" in await bot.stderr.readline()
+        assert b"no saved position in ops: skipping what was sent before" in await bot.stderr.readline()
         command = await room.send("/echo hello")
         async with aclosing(room.messages(command)) as messages:
             reply = await anext(messages)

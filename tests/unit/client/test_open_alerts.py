@@ -47,7 +47,7 @@ class Stored(Timeline):
     async def frame_messages(self, position: Position) -> list[Message]:
         return [message for message in self.stored if message.position.sequence == position.sequence]
 
-    async def messages(self, since: datetime | Position, *, follow: bool) -> AsyncGenerator[Message]:
+    async def messages(self, since: datetime | Position, *, follow: bool, **_: object) -> AsyncGenerator[Message]:
         assert not follow
         if isinstance(since, Position):
             rest = dropwhile(lambda message: message.position <= since, self.stored)

@@ -13,6 +13,7 @@ from datetime import datetime
 from unibus import Message, Position, RejectedFrame, Room
 from unibus._util.tasks import cancel_tasks
 from unibus.apps.gateway.events import START, Since
+from unibus.client.messages import ignore_expiry
 from unibus.errors import BusRestoredError
 
 PASS_INTERVAL = 0.2  # seconds per room between passes; the server limits how often a user may start reading
@@ -64,7 +65,7 @@ class Feed:
         try:
             end = self.end
             while True:
-                async with aclosing(_merge(starts, end, on_rejected)) as messages:
+                async with aclosing(_merge(starts, end, ignore_expiry(on_rejected))) as messages:
                     async for message in messages:
                         yield message
                 await asyncio.gather(changed.wait(), asyncio.sleep(PASS_INTERVAL * len(starts)))

@@ -11,7 +11,7 @@ from typing import Protocol, cast
 from unibus.client._attention.alerts import AlertState, stored_at
 from unibus.client._attention.checks import CheckState
 from unibus.client._attention.items import LOOK_BACK, OpenItems, SavedCheck, SavedItems, describe_removed, is_relevant
-from unibus.client.messages import START, Message, MessageRoom, Position, RejectedFrame, status_of
+from unibus.client.messages import START, Message, MessageRoom, Position, RejectedFrame, ignore_expiry, status_of
 from unibus.errors import InvalidInputError
 from unibus.model.paging import MAX_PERIOD
 
@@ -41,7 +41,9 @@ class _Room(Protocol):
 
     async def frame_messages(self, position: Position) -> list[Message]: ...
 
-    def messages(self, since: datetime | Position, *, follow: bool) -> AsyncGenerator[Message]: ...
+    def messages(
+        self, since: datetime | Position, *, follow: bool, on_rejected: Callable[[RejectedFrame], None] | None = None
+    ) -> AsyncGenerator[Message]: ...
 
 
 async def look_back(room: _Room, *, find_old_checks: bool = True) -> OpenItems:
@@ -251,6 +253,6 @@ async def _read_from_earlier(room: _Room, since: datetime, after: Position) -> A
                 yield message
             return
     if after != START:
-        async with aclosing(room.messages(after, follow=False)) as messages:
+        async with aclosing(room.messages(after, follow=False, on_rejected=ignore_expiry())) as messages:
             async for message in messages:
                 yield message

@@ -37,6 +37,7 @@ class DeliveryReply(NamedTuple):
         log: The sequence of the room's last record, or 0.
         lost_until: While a node reports a loss, the sequence after which nothing is missing.
         last_loss: The end of the latest loss without a discontinuity, even if no node reports that loss now, or 0.
+        purged_through: The room's limits have removed its frames up to this sequence, or 0.
     """
 
     start: int
@@ -46,6 +47,7 @@ class DeliveryReply(NamedTuple):
     log: int
     lost_until: int | None = None
     last_loss: int = 0
+    purged_through: int = 0
 
     @property
     def intact_after(self) -> int:
@@ -101,6 +103,7 @@ class ReadCursor:
         self._end: int | None = None  # the room's last frame when reading began, if not following
         self._remaining: int | None = None  # unread frames that were already stored when reading began
         self._last_discontinuity = 0
+        self._idle_through = 0  # the room had no unread frame up to this sequence
         self._knows_of_loss = False
 
     @property
@@ -160,6 +163,7 @@ class ReadCursor:
         self.checkpoint = self.checkpoint.roll_back()
         self._end = None
         self._last_discontinuity = 0
+        self._idle_through = 0
 
     @property
     def _is_resuming(self) -> bool:
@@ -195,6 +199,12 @@ class ReadCursor:
                 f"requested the messages before frame {self._since.after}, but the node did not rewind that far"
             )
 
+    def has_unread_through(self, sequence: int) -> bool:
+        """Return whether the room may have had a frame up to `sequence` that the reader has yet to get."""
+        since = self._since
+        last_read = since.sequence if isinstance(since, Position) and since.offset >= 0 else 0
+        return sequence > max(self._after or 0, last_read, self._idle_through)
+
     def is_at_end(self, sequence: int) -> bool:
         """Return whether the room is known to have had no later frame when reading began."""
         return self._end is not None and sequence >= self._end
@@ -215,6 +225,7 @@ class ReadCursor:
         """Record that a frame was returned or the delivery is idle, and return whether reading is complete."""
         if isinstance(frame, Idle):
             self._remaining = 0
+            self._idle_through = frame.sequence
         else:
             self._after = frame.sequence
             self._remaining = frame.pending if self._remaining is None else min(self._remaining - 1, frame.pending)

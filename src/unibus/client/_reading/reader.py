@@ -22,6 +22,7 @@ from nats.errors import Error as NatsError
 
 from unibus._errors import (
     BrokerUnavailableError,
+    FramesExpiredError,
     FramesMayBeLostError,
     HistoryUnreadableError,
     RoomMissingError,
@@ -115,6 +116,8 @@ class RoomReader:
     """Given a verified frame's sequence, sender, handle and undeleted messages, returns whether to skip the frame."""
     loss_reporter: LossReporter | None = None
     """Set for a durable reader, which must also hear of the losses that the room's settings explain."""
+    reports_expiry = False
+    """Set for a reader that resumes at a position, which must hear if the room's limits removed later messages."""
     on_refused: Callable[[], None] | None = None
     """Called whenever the node answers a delivery request with "try again", which the reader then does."""
     open_delivery: OpenDelivery | None = None
@@ -158,7 +161,9 @@ class RoomReader:
         self._unreadable_epochs: set[object] = set()
         self._head_at_denial: Head | None = None
         self._failure: UnibusError | None = None
+        self._has_reported_expiry = False  # in the latest delivery
         self._logs_checked = False
+        self._purged_through = 0  # when the latest delivery opened
         self._log_sequence = 0  # the room's last record when the latest delivery opened
 
     @property
@@ -331,6 +336,8 @@ class RoomReader:
         self._log_sequence = reply.log
         is_first = self._cursor.start is None
         opening = self._cursor.open(reply)
+        self._has_reported_expiry = False
+        self._purged_through = reply.purged_through
         if opening.start is not None:
             self._validator.reject_repeats(self._cursor.checkpoint.before_rollback)
         if is_first:
@@ -342,6 +349,17 @@ class RoomReader:
             self._report_loss(sequence, cause)
         if self.loss_reporter is not None:
             self.loss_reporter.start_delivery(self._cursor.checkpoint)
+        if self._cursor.has_unread_through(self._purged_through):
+            self._report_expiry(self._purged_through + 1)
+
+    def _report_expiry(self, sequence: int) -> None:
+        if self.reports_expiry and not self._has_reported_expiry:
+            self._has_reported_expiry = True
+            error = FramesExpiredError(
+                "the room's age or size limit may have removed messages after the reader's position: "
+                "read more often, or ask a room owner to raise the limit"
+            )
+            self._on_rejected(RejectedFrame(self._room, sequence, None, error))
 
     def _report_loss(self, sequence: int, cause: str) -> None:
         if cause == LOSS_REPORTED:  # not a `BusRestoredError`, because this reader's positions are still valid
@@ -436,8 +454,10 @@ class RoomReader:
         # 4. Save the replay state.
         self._validator.advance(frame.sequence, rejected=False)
         await self._context.flusher.save_if_due()
-        if expired and first_offset == 0 and self.loss_reporter is not None:
-            await self.loss_reporter.report_expired(frame, sender, self._replica.directory.handle_of(sender))
+        if expired and first_offset == 0:
+            self._report_expiry(frame.sequence + 1)
+            if self.loss_reporter is not None:
+                await self.loss_reporter.report_expired(frame, sender, self._replica.directory.handle_of(sender))
 
         # A queue's events are returned even if they have expired. Otherwise an owner could hide the events with a low
         # age limit, and bring back the queue's jobs by raising the limit again.
@@ -563,6 +583,7 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
             log = rest.get("log")
             lost_until = rest.get("lost_until")
             last_loss = rest.get("last_loss")
+            purged = rest.get("purged_through")
             with contextlib.suppress(ValueError):
                 return DeliveryReply(
                     start,
@@ -572,5 +593,6 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
                     log if isinstance(log, int) else 0,
                     lost_until if isinstance(lost_until, int) and 0 <= lost_until < MAX_NUMBER else None,
                     last_loss if isinstance(last_loss, int) else 0,
+                    purged if isinstance(purged, int) and 0 <= purged < MAX_NUMBER else 0,
                 )
     raise from_error_reply(reply) or VerificationError("the node sent an invalid reply to a delivery request")

@@ -20,7 +20,16 @@ from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
-from unibus.client.messages import Message, Payload, Receipt, SendOptions, frame_of, is_for_queue
+from unibus.client.messages import (
+    Message,
+    Payload,
+    Receipt,
+    RejectedFrame,
+    SendOptions,
+    frame_of,
+    ignore_expiry,
+    is_for_queue,
+)
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import InvalidInputError, UnibusError
 from unibus.errors._remedies import Advice, Remedy
@@ -46,7 +55,9 @@ class _Follower(Protocol):
 
 
 class _Room(Protocol):
-    def messages(self, since: Message | datetime, *, follow: bool) -> AsyncGenerator[Message]: ...
+    def messages(
+        self, since: Message | datetime, *, follow: bool, on_rejected: Callable[[RejectedFrame], None]
+    ) -> AsyncGenerator[Message]: ...
 
     async def history(self, limit: int, *, max_bytes: int) -> list[Message]: ...
 
@@ -237,7 +248,7 @@ class IdempotentSender:
     async def _read_since(self, start: Message | datetime) -> Message | None:
         """Record the keys up to the room's end, and return the last message that was read."""
         message = None
-        async with aclosing(self._room.messages(start, follow=False)) as messages:
+        async with aclosing(self._room.messages(start, follow=False, on_rejected=ignore_expiry())) as messages:
             async for message in messages:
                 self._record(message)
         return message

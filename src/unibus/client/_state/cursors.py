@@ -30,6 +30,10 @@ _FORMAT = FileFormat("cursor file", "its reader starts like a new one, and may r
 log = logging.getLogger("unibus.client")
 
 
+def cursor_path(state_path: Path, room: str, name: str) -> Path:
+    return ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
+
+
 class DurableCursor:
     """An async context manager that locks a cursor.
 
@@ -54,7 +58,7 @@ class DurableCursor:
         self.caught_up_at = time.time()
         self._name = name
         self._sync_output = sync_output
-        self._path = ProfileFile.CURSORS.beside(state_path) / f"{room}.{name}.json"
+        self._path = cursor_path(state_path, room, name)
         self._lock = filelock.AsyncFileLock(self._path.with_suffix(".lock"), mode=0o600, run_in_executor=False)
         self._saved: Bookmark | None = None
         self._saved_caught_up_at = 0.0

@@ -251,3 +251,32 @@ async def test_messages_from_between_two_memberships_are_reported(scenario: Scen
     words, (report,) = await scenario.run_reader()
     assert words == ["welcome"]
     assert "while you were not a member" in report
+
+
+async def read_after(scenario: Scenario, since: object) -> tuple[list[str], list[str]]:
+    """Return the first word of each message, and the codes of the reports."""
+    rejected: list[RejectedFrame] = []
+    async with scenario.bus.connect_as("bob") as bob:
+        messages = (await bob.room(scenario.room.id)).messages(since, follow=False, on_rejected=rejected.append)
+        words = [message.text.split()[0] async for message in messages]
+    return words, [rejection.error.code for rejection in rejected]
+
+
+async def test_a_reader_at_a_saved_position_is_told_of_removed_messages(scenario: Scenario) -> None:
+    receipts = [await scenario.room.send(large(number)) for number in range(5)]
+    await scenario.apply_size_limit()
+    remaining = ["m2", "m3", "m4"]
+    assert await read_after(scenario, str(receipts[0])) == (remaining, ["frames-expired"])
+    assert await read_after(scenario, str(receipts[1])) == (remaining, [])
+    assert await read_after(scenario, receipts[2]) == (remaining[1:], [])
+    assert await read_after(scenario, "start") == (remaining, [])
+
+
+async def test_a_reader_at_a_saved_position_is_told_once_of_skipped_messages(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await scenario.room.set_retention(max_age=MAX_AGE, max_bytes=None)
+    saved = await scenario.room.send("first")
+    monkeypatch.setattr(sealer, "time", SimpleNamespace(time=lambda: time.time() - 2 * MAX_AGE))
+    await scenario.send_separately(0, 1)
+    assert await read_after(scenario, saved) == ([], ["frames-expired"])

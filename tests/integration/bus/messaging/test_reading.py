@@ -230,9 +230,9 @@ async def test_key_is_found_although_an_earlier_read_is_still_running(bus: BusEn
     resume = asyncio.Event()
     reads: list[list[str]] = []
 
-    async def read_slowly(since: StartPosition, *, follow: bool) -> AsyncGenerator[Message]:
+    async def read_slowly(since: StartPosition, **options) -> AsyncGenerator[Message]:
         reads.append([])
-        async for message in Room.messages(room, since, follow=follow):
+        async for message in Room.messages(room, since, **options):
             reads[-1].append(message.text)
             yield message
         at_end.set()

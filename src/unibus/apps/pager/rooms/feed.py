@@ -32,6 +32,7 @@ from unibus.apps.pager.rooms.loading import (
 from unibus.apps.pager.rooms.state import RoomState, Summary
 from unibus.client._attention.alerts import stored_at
 from unibus.client._attention.loading import fetch_messages
+from unibus.client.messages import ignore_expiry
 from unibus.client.room import follow_messages, verify_room_key
 from unibus.errors import BusRestoredError, LimitReachedError, NotFoundError, UnknownUserError
 
@@ -445,7 +446,7 @@ class RoomFeed:
             return [message for message in self._recent if message.position > after]
         page = []
         async with aclosing(
-            self.room.messages(after, follow=False, limit=limit, on_rejected=self._on_rejected)
+            self.room.messages(after, follow=False, limit=limit, on_rejected=ignore_expiry(self._on_rejected))
         ) as rest:
             async for message in rest:
                 page.append(message)

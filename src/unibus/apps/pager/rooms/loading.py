@@ -12,7 +12,7 @@ from unibus import Message, OpenItems, Position, RejectedFrame, Room
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.rooms.state import MAX_HISTORY_AGE, SavedUnread
-from unibus.client.messages import END_OF_FRAME
+from unibus.client.messages import END_OF_FRAME, ignore_expiry
 from unibus.errors import InvalidInputError, UnavailableError
 
 CATCH_UP_TIMEOUT = 60.0  # seconds
@@ -36,7 +36,7 @@ async def catch_up(room: Room, items: OpenItems, on_rejected: Callable[[Rejected
     try:
         async with (
             asyncio.timeout(CATCH_UP_TIMEOUT),
-            aclosing(room.messages(start, follow=False, on_rejected=on_rejected)) as messages,
+            aclosing(room.messages(start, follow=False, on_rejected=ignore_expiry(on_rejected))) as messages,
         ):
             async for message in messages:
                 if message.position > items.position:  # that reader may have been faster
@@ -86,7 +86,7 @@ async def read_backlog(
         if items.searched_since is not None and items.searched_since > start:
             start = min(items.searched_since, now - MAX_HISTORY_AGE)
     pause_at = time.monotonic() + WORK_SLICE
-    async with aclosing(room.messages(start, follow=False, on_rejected=on_rejected)) as messages:
+    async with aclosing(room.messages(start, follow=False, on_rejected=ignore_expiry(on_rejected))) as messages:
         async for message in messages:
             yield message
             if time.monotonic() > pause_at:

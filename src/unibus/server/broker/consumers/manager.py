@@ -265,6 +265,8 @@ class ConsumerManager:
         after, response = await self._find_start(request, state)
         wants_history = after < numbering.end(state.last)
         hidden_end = await self._gate.find_hidden_end(delivery.room)
+        if hidden_end and numbering.number(hidden_end) > after:
+            response["purged_through"] = numbering.number(hidden_end)
         start = await self._gate.choose_start(delivery.room, max(numbering.sequence(after), hidden_end), state)
 
         # 2. Create the consumer.

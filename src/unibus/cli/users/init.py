@@ -16,6 +16,7 @@ lazy from unibus._util.addresses import is_local
 lazy from unibus.client._config.profiles import draft_profile, tls_context_for
 lazy from unibus.client._http.health import fetch_health
 lazy from unibus.client._http.nodes import parse_urls
+lazy from unibus.client.setup.enrollment import find_admin_profile
 lazy from unibus.model.names import check_handle
 
 
@@ -69,23 +70,28 @@ def _diagnose_missing_token(cli: CliContext) -> None:
     show_default="local_files/bootstrap-token",
     help="Bootstrap token file from the node's data directory, or - for standard input.",
 )
+@click.option("--exist-ok", is_flag=True, help="Succeed if the bus exists, and this identity is its admin HANDLE.")
 @pass_cli
-def command(cli: CliContext, handle: str, token_file: Path) -> None:
+def command(cli: CliContext, handle: str, token_file: Path, *, exist_ok: bool) -> None:
     """Create a bus and become its first admin, with the user name HANDLE.
 
     Creates an identity if you have none, and saves a profile. Add --profile NAME for a second bus.
     """
     check_handle(handle)
+    timeout = timeout_for(cli.overrides["url"] or "")
+    if exist_ok and (admin := run(find_admin_profile(handle, name=cli.profile_name, timeout=timeout, **cli.overrides))):
+        print_enrollment(cli, admin, f"you are already {handle}, an admin of bus {admin.profile.bus}", changed=False)
+        return
     try:
         token = read_bootstrap_token(token_file)
     except KeyStoreError:
         _diagnose_missing_token(cli)
         raise
-    timeout = timeout_for(cli.overrides["url"] or "")
     result = run(unibus.profiles.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
     headline = f"you are {handle}, the first admin of bus {result.profile.bus}"
     recovery = "recovery new  # without a code, losing this machine loses the only admin"
     invite = "user invite"
     if all(map(is_local, parse_urls(result.profile.url))):
         invite += "  # for another machine, add --public-url URL unless the node has one"
-    print_enrollment(cli, result, headline, recovery, invite, "room create NAME")
+    outcome = {"changed": True} if exist_ok else {}
+    print_enrollment(cli, result, headline, recovery, invite, "room create NAME", **outcome)

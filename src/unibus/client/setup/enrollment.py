@@ -20,6 +20,7 @@ from unibus.client._config.profiles import (
     draft_profile,
     list_profiles,
     load_profile,
+    profile_to_json,
     read_expected_bus,
     resolve_profile,
     save_ca,
@@ -106,6 +107,35 @@ async def init_profile(
     tls = tls_context_for(profile)
     bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
     return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity.device.nkey)
+
+
+async def find_admin_profile(
+    handle: str, *, name: str | None = None, timeout: float = DEFAULT_TIMEOUT, **settings: Unpack[ProfileSettings]
+) -> Enrollment | None:
+    """Return the result of an earlier `init_profile`, or None if the identity is no user of the bus.
+
+    A missing profile is saved, because the earlier call may have been interrupted.
+
+    Raises:
+        ConstraintError: The identity belongs to another user, or the user is no admin.
+    """
+    profile = draft_profile(name, **settings)
+    if not await asyncio.to_thread(profile.identity.exists):
+        return None
+    try:
+        async with connect(profile=profile, timeout=timeout) as client:
+            user = client.user
+            profile = replace(profile, bus=client.id)
+    except NotFoundError, UnknownUserError:
+        return None
+    if (user.handle, user.role) != (handle, "admin"):
+        raise ConstraintError(
+            f"the bus at {profile.url} already exists, and this identity is its {user.role} {user.handle}, "
+            f"not the admin {handle}: check the handle, --profile and --url"
+        )
+    if profile_to_json(profile) in map(profile_to_json, await asyncio.to_thread(list_profiles)):
+        return Enrollment(profile, handle, user.id, saved=True)
+    return await asyncio.to_thread(_save, profile, handle, user.id)
 
 
 async def join_profile(

@@ -1,6 +1,7 @@
 """Tests for `unibus init` and for errors on first contact with a daemon."""
 
 import shlex
+import shutil
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -54,6 +55,25 @@ def test_token_is_single_use(fresh_daemon: RunningBus, tmp_path: Path) -> None:
     )
     assert "ada" in ada.run_ok("whoami").split()
     assert [user["handle"] for user in ada.run_json("user", "list")] == ["ada"]
+
+
+def test_exist_ok_accepts_only_the_same_admin(fresh_daemon: RunningBus, tmp_path: Path) -> None:
+    ada, eve = CliUser(tmp_path / "ada", fresh_daemon.url), CliUser(tmp_path / "eve", fresh_daemon.url)
+    options = ("--token-file", str(fresh_daemon.data_dir / "bootstrap-token"), "--exist-ok")
+    ada.run_ok("identity", "new")
+    (created,) = ada.run_json("init", "ada", *options)
+    assert created["changed"]
+    assert ada.run_json("init", "ada", *options) == [created | {"changed": False}]
+
+    shutil.rmtree(ada.identity.parent / "profiles")  # as if the first run had been interrupted
+    assert ada.run_json("init", "ada", *options) == [created | {"changed": False}]
+    assert [profile["name"] for profile in ada.run_json("profile", "list")] == ["default"]
+
+    assert "is its admin ada, not the admin bob" in ada.run_error("init", "bob", *options)
+    eve.run_ok("identity", "new")
+    assert "already has its first admin" in eve.run_error("init", "ada", *options)
+    ada.run_ok("user", "add", "eve", eve.run_ok("identity", "show", "--card").strip())
+    assert "not the admin eve" in eve.run_error("init", "eve", *options)
 
 
 def test_init_before_the_daemon_starts(tmp_path: Path) -> None:

@@ -47,6 +47,7 @@ def test_every_example_is_tested() -> None:
         "test_echo.py",
         "test_shop.py",  # likewise
         "thermometer.py",
+        "unibus_tasks.py",  # in tests/system/recipes/test_django_tasks.py
     }
 
 

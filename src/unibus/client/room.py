@@ -1200,6 +1200,11 @@ def open_queue_overview(
     return QueueOverview(context, session, room, queues=queues, trusted=trusted, max_frames=max_frames)
 
 
+async def sync_logs(room: Room, since: float) -> None:
+    """Sync the directory and the room's log, unless a sync began after `since` (`time.monotonic`)."""
+    await room._context.replica.catch_up(room.id, since)  # noqa: SLF001 - not public API
+
+
 async def verify_room_key(room: Room) -> None:
     """Raise `SealedKeyInvalidError` if this identity was given an invalid current key. The error names the sealer."""
     await room._log.get_current_key()  # noqa: SLF001 - not public API

@@ -18,6 +18,7 @@ from functools import partial
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
+from unibus import Client, Room
 from unibus._errors import RequestTimeoutError
 from unibus._util.rate_limit import TokenBuckets, address_key
 from unibus.apps._json_file import hash_secret
@@ -26,11 +27,13 @@ from unibus.apps._sources.tokens import Access, Token, TokenStore
 from unibus.apps._web import mark_authenticated
 from unibus.apps.gateway.bus import Bus
 from unibus.apps.gateway.formats.ntfy import parse_options, refuse_job_options
+from unibus.client.room import sync_logs
 
 BURST_SECONDS = 10
 BYTES_PER_REQUEST = 2048  # of text or JSON, which count as one more request
 READ_RATE = 1  # rooms per second; all tokens share the gateway's allowance on the node
 READ_BURST = 100
+POLL_SYNC_INTERVAL = 0.1  # seconds; the polls of one interval share the requests that check their users' access
 FAILURE_RATE = 0.2  # per second and address
 FAILURE_BURST = 30
 MAX_LOAD = 256  # per secret, in requests in flight
@@ -93,9 +96,11 @@ class AccessControl:
         )
 
     async def authorize(
-        self, request: web.Request, token: Token, access: Access, room_ids: Iterable[str]
+        self, request: web.Request, token: Token, access: Access, room_ids: Iterable[str], *, is_poll: bool = False
     ) -> Callable[[], None]:
         """Check that the token is still valid, and that its user, if it has one, has access to the rooms now.
+
+        Set `is_poll` for a request that is otherwise free, so that many cannot use up the gateway's rate on the node.
 
         Returns:
             A check of the token and its user without I/O on the bus, for a long request to call before each step.
@@ -103,8 +108,8 @@ class AccessControl:
         checks: list[Callable[[], None]] = []
         if token.user is not None:
             client = await self._bus.client()
-            await self._bus.call(client.users())  # an announcement of the revocation may be late or lost
-            rooms = [await self._bus.call(client.room(room_id)) for room_id in room_ids]
+            # An announcement of the revocation may be late or lost.
+            rooms = await (self._sync_in_next_interval(room_ids) if is_poll else self._sync(client, room_ids))
             checks = [partial(token.check_user, access, client, room) for room in rooms]
 
         def check_access() -> None:
@@ -114,6 +119,18 @@ class AccessControl:
 
         check_access()
         return check_access
+
+    async def _sync(self, client: Client, room_ids: Iterable[str]) -> list[Room]:
+        await self._bus.call(client.users())
+        return [await self._bus.call(client.room(room_id)) for room_id in room_ids]
+
+    async def _sync_in_next_interval(self, room_ids: Iterable[str]) -> list[Room]:
+        arrived_at = time.monotonic()
+        await asyncio.sleep(POLL_SYNC_INTERVAL - arrived_at % POLL_SYNC_INTERVAL)
+        rooms = [await self._bus.room(room_id) for room_id in room_ids]
+        for room in rooms:
+            await self._bus.call(sync_logs(room, arrived_at))
+        return rooms
 
     def reject(self, request: web.Request, reason: str) -> web.HTTPError:
         """Count a failed login and return its error.

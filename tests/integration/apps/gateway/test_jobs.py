@@ -7,11 +7,14 @@ import time
 from asyncio.subprocess import PIPE
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock, patch
 
 import pytest
 
+from tests.support.builders import identity
 from tests.support.checks import HOURLY
 from tests.support.gateway import AppBus, serve_gateway
+from tests.support.internals import session_of
 from tests.support.paths import ROOT
 from tests.support.polling import eventually
 from tests.support.queues import wait_for_state, working
@@ -20,6 +23,10 @@ from unibus._errors import UnreachableError
 from unibus.apps._sources.management import LocalGateway
 from unibus.apps._sources.tokens import Budget, QueueAccess, Token
 from unibus.apps.gateway import access, overruns
+from unibus.apps.gateway.bus import Bus
+from unibus.apps.gateway.routes.jobs import JobRoutes
+from unibus.client._queues import results
+from unibus.client._queues.log import QueueLog
 from unibus.client.room import address_to_queue
 from unibus.errors import JobError
 
@@ -230,16 +237,147 @@ async def test_a_token_sees_only_its_own_jobs_and_its_workers_results(shop, http
     await call(http.get(f"/v1/jobs/orders/sms/{await submit(http)}"), 404)
 
 
-async def test_lookups_use_up_only_their_tokens_reads(app_bus, shop, monkeypatch):
+async def test_reads_use_up_only_their_tokens_allowance(app_bus, shop, monkeypatch):
     monkeypatch.setattr(access, "READ_BURST", 2)
     monkeypatch.setattr(access, "READ_RATE", 0.001)
+    monkeypatch.setattr(results, "IDLE_TIMEOUT", 600)
     other = bearer(shop.add_token(secrets.token_hex(4)))
     async with serve_gateway(app_bus, shop.secret, rate=100) as http:
-        job_id = await submit(http)
-        for status in (200, 200, 429):
+        first, second, third = [await submit(http) for _ in range(3)]
+        for job_id, status in ((first, 200), (second, 200), (third, 429), (first, 200)):
             await call(http.get(f"{MAIL}/{job_id}"), status)
+        await call(http.delete(f"{MAIL}/{first}"), 429)
         await submit(http)
         await call(http.get(f"{MAIL}/{await submit(http, headers=other)}", headers=other))
+
+
+async def test_fifty_pages_poll_without_reading_the_room(app_bus, shop, monkeypatch):
+    monkeypatch.setattr(access, "READ_RATE", 0.001)
+    monkeypatch.setattr(results, "IDLE_TIMEOUT", 600)
+    may_finish = asyncio.Event()
+
+    async def export(job):
+        await job.progress(job.text)
+        await may_finish.wait()
+        return job.text
+
+    async with serve_gateway(app_bus, shop.secret, rate=100_000) as http:
+        earlier = [await submit(http, data=str(number)) for number in range(5)]
+        await asyncio.gather(*(call(http.get(f"{MAIL}/{job_id}")) for job_id in earlier))
+        job_ids = earlier + [await submit(http, data=str(number)) for number in range(5, 50)]
+        async with working(shop.room.queue("mail"), export, concurrency=50):
+            await wait_for(http, job_ids[-1], state="running")
+            with patch.object(QueueLog, "read", autospec=True, side_effect=QueueLog.read) as read:
+                for _ in range(3):
+                    await asyncio.gather(*(wait_for(http, job_id, progress=str(n)) for n, job_id in enumerate(job_ids)))
+                may_finish.set()
+                for _ in range(3):
+                    jobs = await asyncio.gather(*(wait_for(http, job_id, state="done") for job_id in job_ids))
+    assert [job["result"]["text"] for job in jobs] == [str(number) for number in range(50)]
+    gateway_reads = [args for args, _ in read.call_args_list if args[0].session is not session_of(shop.room)]
+    assert len(gateway_reads) <= len(earlier)  # for the results of the jobs from before the first lookup
+
+
+async def test_a_remembered_job_or_result_can_be_deleted(shop, http):
+    async def handle(_job):
+        return "sent"
+
+    queue = shop.room.queue("mail")
+    async with working(queue, handle):
+        job_id = await submit(http)
+        await wait_for(http, job_id, state="done")
+        await wait_for_state(queue, job_id, "done")
+    await (await queue.job(job_id)).reply.delete()
+    await wait_for(http, job_id, state="done", result=None)
+    await queue.cancel(job_id)
+
+    async def is_gone():
+        async with http.get(f"{MAIL}/{job_id}") as response:
+            return response.status == 404
+
+    await eventually(is_gone)
+
+
+async def test_a_token_cancels_only_its_own_jobs(shop, http):
+    interrupted = asyncio.Event()
+
+    async def hang(_job):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            interrupted.set()
+
+    queue = shop.room.queue("mail")
+    async with working(queue, hang):
+        job_id = await submit(http)
+        await wait_for(http, job_id, state="running")
+        await call(http.delete(f"{MAIL}/{job_id}", headers=bearer(shop.add_token(secrets.token_hex(4)))), 404)
+        for other_id in (await queue.enqueue("tea", delay=3600, source=shop.room.name), "nonsense"):
+            await call(http.delete(f"{MAIL}/{other_id}"), 404)
+        assert not interrupted.is_set()
+        for _ in range(2):
+            assert await call(http.delete(f"{MAIL}/{job_id}")) == {"id": job_id}
+        await interrupted.wait()
+        await call(http.get(f"{MAIL}/{job_id}"), 404)
+
+
+def list_job_requests(job_id):
+    """Return the method and the path of every route, so that a new route is tested too."""
+    routes = JobRoutes(Mock(), Mock(), Mock()).routes()
+    return [(route.method, route.path.format(topic="orders", name="mail", job=job_id)) for route in routes]
+
+
+async def test_no_route_serves_a_token_whose_user_has_left(app_bus, shop, http):
+    handle = f"leaver-{secrets.token_hex(4)}"
+    async with connect(app_bus.url, app_bus.ada) as ada:
+        await ada.admin.add_user(handle, identity(handle).card())
+        user = ada.find_user(handle).id
+    await shop.room.add(handle)
+    headers = bearer(shop.add_token(handle, user=user, handle=handle))
+    job_id = await submit(http, headers=headers)
+    await call(http.get(f"{MAIL}/{job_id}", headers=headers))
+    await shop.room.remove(handle)
+    for method, path in list_job_requests(job_id):
+        assert handle in (await call(http.request(method, path, data="tea", headers=headers), 403))["error"], method
+    assert [message.text for message in await shop.room.history()] == ["tea"]
+
+
+async def test_no_route_serves_a_token_that_is_revoked_while_its_body_is_held_back(shop, http, monkeypatch):
+    open_room = Bus.room
+    is_held = asyncio.Event()
+    is_revoked = asyncio.Event()
+
+    async def hold_body():
+        yield b"cof"
+        await is_revoked.wait()
+        yield b"fee"
+
+    async def open_room_later(bus, room_id):
+        """Stop a route that does not wait for its body."""
+        if room_id == shop.room.id:
+            is_held.set()
+            await is_revoked.wait()
+        return await open_room(bus, room_id)
+
+    async def announce_read(*arguments):
+        is_held.set()
+        return await read_body(*arguments)
+
+    read_body = access.AccessControl.read_body
+    name = shop.room.name
+    job_id = await submit(http)
+    monkeypatch.setattr(Bus, "room", open_room_later)
+    monkeypatch.setattr(access.AccessControl, "read_body", announce_read)
+    secret = shop.secret
+    for method, path in list_job_requests(job_id):
+        is_held.clear()
+        is_revoked.clear()
+        request = asyncio.create_task(call(http.request(method, path, data=hold_body(), headers=bearer(secret)), 401))
+        await is_held.wait()
+        secret, _ = shop.gateway.tokens.replace_secrets(name)
+        is_revoked.set()
+        await request
+    assert [message.text for message in await shop.room.history()] == ["tea"]
 
 
 async def test_the_alert_about_a_budget_is_no_job(shop, http, ops, monkeypatch):

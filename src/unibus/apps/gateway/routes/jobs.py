@@ -1,17 +1,19 @@
-"""Handlers that submit a job to a named queue, and look the job up. The token says whose results count."""
+"""Handlers that submit a job to a named queue, look the job up, and cancel it."""
 
 import base64
 import re
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
+from functools import cache, partial
 
 from aiohttp import web
 
-from unibus import Message
+from unibus import Message, Room
 from unibus._util.decoding import is_utf8
 from unibus._util.durations import parse_duration
-from unibus.apps._sources.tokens import Token
+from unibus.apps._sources.tokens import QueueAccess, Token
 from unibus.apps.gateway import events
 from unibus.apps.gateway.access import AccessControl
 from unibus.apps.gateway.bus import Bus
@@ -19,7 +21,9 @@ from unibus.apps.gateway.drafts import Draft
 from unibus.apps.gateway.formats.payload import hash_values
 from unibus.apps.gateway.publisher import Publisher
 from unibus.apps.gateway.routes.request import files_url, read_options
-from unibus.client._queues.job import delay_options, format_job_id
+from unibus.client._job_polling import poll_job
+from unibus.client._queues.job import Job, delay_options, format_job_id, parse_job_id
+from unibus.client.room import is_deleted
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, TooLargeError, UnlistedWorkersError
 
 MAX_JOB_BYTES = 512 * 1024
@@ -29,7 +33,7 @@ _PARAMETERS = {"delay", "at", "queue", "token", "auth", "authorization"}
 
 
 class JobRoutes:
-    """Submits jobs, and returns the state of a token's own jobs."""
+    """Submits jobs, and looks up and cancels a token's own jobs. The token says whose results count."""
 
     def __init__(self, access: AccessControl, bus: Bus, publisher: Publisher) -> None:
         self._access = access
@@ -41,6 +45,7 @@ class JobRoutes:
         return [
             web.post("/v1/jobs/{topic}/{name}", self._access.protect(self._submit, takes_job_options=True)),
             web.get("/v1/jobs/{topic}/{name}/{job}", self._access.protect(self._look_up)),
+            web.delete("/v1/jobs/{topic}/{name}/{job}", self._access.protect(self._cancel)),
         ]
 
     async def _submit(self, request: web.Request, token: Token) -> web.Response:
@@ -81,19 +86,10 @@ class JobRoutes:
 
     async def _look_up(self, request: web.Request, token: Token) -> web.Response:
         queue = token.authorize_queue(request.match_info["topic"], request.match_info["name"])
-        self._access.charge_reads(request, token, 1, "look up at most one job a second")
-        check_access = await self._access.authorize(request, token, "read", [queue.room_id])
+        check_access = await self._access.authorize(request, token, "read", [queue.room_id], is_poll=True)
         room = await self._bus.room(queue.room_id)
-        try:
-            job = await self._bus.call(room.queue(queue.name, workers=queue.workers).job(request.match_info["job"]))
-        except UnlistedWorkersError as error:  # a 404 would say that the job is gone
-            raise ForbiddenError(
-                f"token {token.name!r} trusts only the results of {', '.join(queue.workers)}, but only other users "
-                f"run queue {queue.name}: check the token's --worker"
-            ) from error
-        is_own = job.message.sender_id == (await self._bus.client()).user_id and job.message.source == token.source
-        if not (is_own and token.may_see(room, job.message)):
-            raise NotFoundError(f"token {token.name!r} has not submitted this job, so it cannot look the job up")
+        charge = partial(self._access.charge_reads, request, token, 1, "look up at most one further job a second")
+        job = await self._find_own_job(request, token, room, queue, cache(charge))  # a request is charged once
         check_access()
         body = {
             "id": job.id,
@@ -105,6 +101,35 @@ class JobRoutes:
             "result": None if job.reply is None else _describe_result(request, job.reply),
         }
         return web.json_response(body, headers={"Cache-Control": "no-store"})
+
+    async def _cancel(self, request: web.Request, token: Token) -> web.Response:
+        queue = token.authorize_queue(request.match_info["topic"], request.match_info["name"])
+        self._access.charge_reads(request, token, 1, "cancel at most one job a second")
+        check_access = await self._access.authorize(request, token, "write", [queue.room_id])
+        room = await self._bus.room(queue.room_id)
+        job_id = request.match_info["job"]
+        is_cancelled = is_deleted(room, (await self._bus.client()).user_id, parse_job_id(job_id).id)
+        job = None if is_cancelled else await self._find_own_job(request, token, room, queue, lambda: None)
+        check_access()
+        if job is not None:
+            await self._bus.call(room.queue(queue.name, workers=queue.workers).cancel(job))
+        return web.json_response({"id": job_id})
+
+    async def _find_own_job(
+        self, request: web.Request, token: Token, room: Room, queue: QueueAccess, before_read: Callable[[], None]
+    ) -> Job:
+        job_id = request.match_info["job"]
+        try:
+            job = await self._bus.call(poll_job(room.queue(queue.name, workers=queue.workers), job_id, before_read))
+        except UnlistedWorkersError as error:  # a 404 would say that the job is gone
+            raise ForbiddenError(
+                f"token {token.name!r} trusts only the results of {', '.join(queue.workers)}, but only other users "
+                f"run queue {queue.name}: check the token's --worker"
+            ) from error
+        is_own = job.message.sender_id == (await self._bus.client()).user_id and job.message.source == token.source
+        if not (is_own and token.may_see(room, job.message)):
+            raise NotFoundError(f"token {token.name!r} has not submitted this job, so it cannot see or cancel the job")
+        return job
 
 
 def _read_delay(request: web.Request, queue: str) -> str:

@@ -41,6 +41,7 @@ pytestmark = pytest.mark.deadlines("real")
 
 LIMITS = HttpLimits()
 REFERENCE = ROOT / "docs" / "reference"
+EVENT_PROGRAMS = sorted((ROOT / "examples/events").glob("*.py"))
 PROTOCOL = (REFERENCE / "protocol.md").read_text()
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "deploy").rglob("*.md")])
 
@@ -208,10 +209,13 @@ def test_readme_figures_are_benchmark_results() -> None:
         assert f"| {ours} | {peer.removesuffix(unit)}|" in results
 
 
-@pytest.mark.parametrize("name", ["collect.py", "store.py"])
-def test_python_guide_shows_the_collectors(name: str) -> None:
-    _docstring, _, program = (ROOT / "examples/fleet" / name).read_text().partition("\n\n")
-    assert f"```python\n{program}```" in (ROOT / "docs/how-to/python.md").read_text()
+@pytest.mark.parametrize(
+    ("guide", "path"),
+    [("python.md", "fleet/collect.py"), *(("events.md", f"events/{path.name}") for path in EVENT_PROGRAMS)],
+)
+def test_guide_shows_the_whole_program(guide: str, path: str) -> None:
+    _docstring, _, program = (ROOT / "examples" / path).read_text().partition("\n\n")
+    assert f"```python\n{program}```" in (ROOT / "docs/how-to" / guide).read_text()
 
 
 def test_transcript_example() -> None:

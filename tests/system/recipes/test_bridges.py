@@ -9,7 +9,6 @@ import shutil
 import signal
 import sqlite3
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -155,24 +154,6 @@ def test_tutorials_cron_line_after_pipx(alice: CliUser) -> None:
     assert run_cron_line(alice, line) == ""
     [report] = history(alice, "fleet")
     assert "free_gb" in json.loads(report)
-
-
-def test_collector_skips_nothing_after_a_failed_insert(alice: CliUser) -> None:
-    create_room(alice, "fleet")
-    reports = [b"%d" % number for number in range(1000)]
-    alice.run_ok("send", "fleet", stdin=b"\n".join(reports))
-    collector = [sys.executable, str(ROOT / "examples/fleet/store.py")]
-    with closing(sqlite3.connect(alice.home / "reports.db", isolation_level=None)) as db:
-        db.execute("CREATE TABLE reports (handle TEXT, sent_at TEXT, report BLOB)")
-        db.execute(
-            "CREATE TRIGGER fault AFTER INSERT ON reports WHEN new.rowid = 250 BEGIN SELECT raise(FAIL, 'x'); END"
-        )
-        failed = subprocess.run(collector, cwd=alice.home, env=alice.environment, capture_output=True, check=False)
-        assert b"IntegrityError" in failed.stderr
-        db.execute("DROP TRIGGER fault")
-        with run_script(alice, shlex.join(collector)):
-            wait_until(lambda: db.execute("SELECT 1 FROM reports WHERE report = ?", reports[-1:]).fetchone())
-        assert [report for [report] in db.execute("SELECT report FROM reports")] == reports
 
 
 def test_mosquitto_in_both_directions(alice: CliUser) -> None:

@@ -163,12 +163,12 @@ class StreamState:
     first: int
     last: int
     numbering: Numbering = CONTINUOUS
-    last_loss: int = field(default=0, compare=False)
-    """The frame number up to which the latest loss without a discontinuity reached, or 0."""
     nats_server: str = field(default="", compare=False)
     """For a snapshot, the version of nats-server that wrote it, if known."""
     floors: Mapping[str, int] | None = field(default=None, compare=False)
     """For a snapshot, the last sequence of each room that a restore must delete. None restores every message."""
+    last_loss: int = field(default=0, compare=False)
+    """The frame number up to which the latest loss without a discontinuity reached, or 0."""
 
 
 class MessageUsage(NamedTuple):

@@ -1,12 +1,16 @@
 """The decisions of `unibus serve` that need no process."""
 
+import asyncio
 import json
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.internal_errors import fail_once
+from tests.support.polling import eventually
 from unibus import Profile, profiles
 from unibus._errors import StartupError
 from unibus._machine.server_layout import RECOVERY_TIMEOUT, ServerLayout
@@ -14,6 +18,7 @@ from unibus.errors import InvalidInputError
 from unibus.ops.serve import checks, components, container, logs
 from unibus.ops.serve.server import describe_start
 from unibus.ops.serve.settings import Address, Settings, choose_address
+from unibus.ops.serve.supervisor import Supervisor
 
 OWN_NODE = "http://127.0.0.1:8470"
 
@@ -34,6 +39,22 @@ def test_data_is_where_separate_services_keep_it(tmp_path: Path, monkeypatch: py
     assert ServerLayout.load({"HOME": "/h"}).data_dir == Path("/h/.local/share/unibus/local_files")
     assert ServerLayout.load({"HOME": "/h", "UNIBUS_CONTAINER": "1"}).data_dir == tmp_path / "local_files"
     assert ServerLayout.load({"HOME": "/h", "UNIBUS_DATA_DIR": "/d"}).data_dir == Path("/d")
+
+
+async def test_a_components_log_is_copied_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    program = "import sys, time\nwhile True: print('hello', file=sys.stderr); time.sleep(0.05)"
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        component = components.Component("gateway", (sys.executable, "-c", program), {}, url)
+        lines: list[str] = []
+        fail_once(monkeypatch, logs.RepeatFilter, "passes")
+        running = asyncio.create_task(Supervisor(component, lambda _, line: lines.append(line)).run())
+        try:
+            await eventually(lambda: "hello" in lines)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+    assert "RuntimeError: injected" in lines
 
 
 def test_node_runs_unless_the_bus_is_elsewhere(layout: ServerLayout) -> None:

@@ -6,6 +6,7 @@ permanently. Otherwise an announcement is only a hint to fetch.
 """
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Mapping
 from math import inf
@@ -23,6 +24,8 @@ from unibus.model.room import VerifiedRoom
 
 MAX_PENDING_RECORDS = 64
 """Announced records to queue per log. Beyond that, the log is fetched instead."""
+
+log = logging.getLogger("unibus.client")
 
 
 class RoomListener(Protocol):
@@ -129,6 +132,9 @@ class LogFollower:
             self._report_lost_access(name, error)
         except UnibusError as error:
             self._report_failed_update(name, error)
+        except Exception as error:  # a sender must not keep using a key that the record has replaced
+            log.exception("internal error while updating a log")
+            self._report_failed_update(name, UnibusError(f"internal error {error!r}"))
 
     def _report_lost_access(self, name: str, error: NotFoundError | UnknownUserError) -> None:
         """Fail the room that this identity is no longer in, or every room if the identity was revoked."""

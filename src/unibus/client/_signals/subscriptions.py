@@ -5,6 +5,7 @@ Raw messages go into a bounded inbox that drops the oldest first, because old si
 
 import asyncio
 import contextlib
+import logging
 import secrets
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -13,7 +14,7 @@ from copy import copy
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus._util.tasks import backoff_delays, cancel_tasks
+from unibus._util.tasks import BackgroundTasks, backoff_delays, log_internal_errors
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._nats.connection import CONNECT_TIMEOUT, BrokerConnection
@@ -24,6 +25,8 @@ from unibus.errors import UnavailableError, UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
 
 MAX_QUEUED_FRAMES = 256
+
+log = logging.getLogger("unibus.client")
 
 
 class SignalSubscriptions:
@@ -43,6 +46,7 @@ class SignalSubscriptions:
         self._room = room
         self._on_no_responders = on_no_responders
         self._on_failure = on_failure
+        self._tasks = BackgroundTasks(log_internal_errors(log))
         self._connection: BrokerConnection | None = None
         self._changed = asyncio.Condition()
         self._failure: UnibusError | None = None
@@ -76,11 +80,11 @@ class SignalSubscriptions:
         """Start the subscription task, unless it is running."""
         if self._task is None or self._task.done():
             self._failure = None
-            self._task = asyncio.create_task(self._run(), name=f"signal subscriptions {self._room.id}")
+            self._task = self._tasks.supervise(self._run, f"signal subscriptions {self._room.id}")
 
     async def close(self) -> None:
         """Unsubscribe. Idempotent."""
-        await cancel_tasks(self._task)
+        await self._tasks.close()
 
     async def wait_subscribed(self, connection: BrokerConnection) -> bool:
         """Wait until the subscriptions are active on `connection`. Return False if it closes first.

@@ -16,6 +16,7 @@ from unibus._errors import StartupError, UnreachableError
 from unibus._machine.server_layout import BUS_PATH, INSTANCE_HEADER, INSTANCE_VARIABLE
 from unibus._util import files
 from unibus._util.addresses import host_port
+from unibus._util.tasks import BackgroundTasks
 from unibus._util.version import full_version
 from unibus.apps import outbound
 from unibus.apps._server import has_gateway
@@ -24,7 +25,7 @@ from unibus.ops.serve import checks, components
 from unibus.ops.serve.backups import take_backups
 from unibus.ops.serve.components import Component
 from unibus.ops.serve.settings import Settings
-from unibus.ops.serve.supervisor import Log, Supervisor, reap_orphans
+from unibus.ops.serve.supervisor import Log, Supervisor, log_internal_error, reap_orphans
 
 NAME = "serve"  # the source of the server's own log lines
 # In seconds.
@@ -100,7 +101,7 @@ async def _run_components(
     # The node's task group ends last, because the other components need the node to finish their requests.
     async with asyncio.TaskGroup() as node_tasks, asyncio.TaskGroup() as tasks:
         if os.getpid() == 1:
-            tasks.create_task(reap_orphans())
+            tasks.create_task(_supervise(reap_orphans, "reap orphans", log))
         proxy = Supervisor(caddy, log, is_required=True)
         tasks.create_task(proxy.run())
         if settings.has_node:
@@ -118,9 +119,14 @@ async def _run_components(
         state = f"running without the {' and the '.join(failed)}" if failed else "ready"
         log(NAME, f"{state} at {settings.address.origin}")
         await on_ready()
-        tasks.create_task(take_backups(settings, partial(log, "backup")))
+        tasks.create_task(_supervise(partial(take_backups, settings, partial(log, "backup")), "backups", log))
         if settings.address.domain and (problem := await _check_domain(settings)):
             log(NAME, f"warning: {problem}; for a certificate, it must lead here on TCP ports 80 and 443")
+
+
+async def _supervise(run: Callable[[], Awaitable[None]], name: str, log: Log) -> None:
+    """Keep a task running, whose failure is no reason to stop the server."""
+    await BackgroundTasks(partial(log_internal_error, log, NAME)).supervise(run, name)
 
 
 async def _require_start(supervisor: Supervisor) -> None:

@@ -6,13 +6,15 @@ import secrets
 import signal
 import socket
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import closing, suppress
+from functools import partial
 
 import aiohttp
 
 from unibus._errors import StartupError, describe_os_error
-from unibus._util.tasks import backoff_delays, cancel_tasks
+from unibus._util.tasks import BackgroundTasks, backoff_delays, cancel_tasks
 from unibus.ops.serve.components import Component
 from unibus.ops.serve.logs import RepeatFilter
 from unibus.server.broker.process import launch
@@ -68,6 +70,7 @@ class Supervisor:
         self.first_start: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._log = log
         self._is_required = is_required
+        self._tasks = BackgroundTasks(partial(log_internal_error, log, component.name))
         self._watchdog = Watchdog()
         self._environment = dict(component.environment)
 
@@ -117,8 +120,8 @@ class Supervisor:
         except OSError as error:
             raise StartupError(f"cannot start the {self.component.name}: {describe_os_error(error)}") from error
         assert process.stderr is not None  # noqa: S101 - for the type checker
-        copying = asyncio.create_task(self._copy_log(process.stderr))
-        watching = asyncio.create_task(self._watch(process))
+        copying = self._tasks.supervise(partial(self._copy_log, process.stderr), "copy the log")
+        watching = self._tasks.supervise(partial(self._watch, process), "watch the process")
         try:
             return await process.wait()
         finally:
@@ -179,6 +182,13 @@ class Supervisor:
                 return True
         except aiohttp.ClientError, TimeoutError:
             return False
+
+
+def log_internal_error(log: Log, component: str, task: str, error: Exception) -> None:
+    """Log the failure of a background task, with its traceback."""
+    log(component, f"internal error in the background task {task!r}")
+    for line in "".join(traceback.format_exception(error)).splitlines():
+        log(component, line)
 
 
 async def reap_orphans() -> None:

@@ -7,10 +7,12 @@ import pytest
 from tests.integration.bus.signals.listeners import listen_for_signals, serve_requests
 from tests.support.builders import user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.internal_errors import fail_once
 from tests.support.internals import context_of
 from tests.support.processes import kill_nats_server
 from unibus.client._nats.manager import MAX_PINNED_ROOMS
 from unibus.client._signals.rules import MAX_SIGNAL_BYTES
+from unibus.client._signals.subscriptions import SignalSubscriptions
 from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -22,6 +24,18 @@ from unibus.errors import (
     TooLargeError,
     UnknownUserError,
 )
+
+
+async def test_signals_arrive_after_an_internal_error(endpoint: BusEndpoint, monkeypatch, caplog) -> None:
+    await endpoint.bootstrap("bob")
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
+        plans = await ada.create_room("plans")
+        await plans.add("bob")
+        fail_once(monkeypatch, SignalSubscriptions, "_subscribe")
+        async with listen_for_signals(await bob.room("plans")) as listener:
+            await plans.signal("typing")
+            assert (await listener.next()).text == "typing"
+    assert "RuntimeError: injected" in caplog.text
 
 
 async def test_signals_are_delivered_and_not_stored(endpoint: BusEndpoint) -> None:

@@ -9,11 +9,13 @@ from aiohttp import web
 
 from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import RECORDS_PER_USER, first_identity, identity
+from tests.support.internal_errors import fail_once
 from tests.support.internals import context_of, directory_of, session_of, state_of
 from tests.support.world import World, base_world, forked_world
 from unibus import Client, connect
 from unibus._errors import LogRolledBackError
 from unibus.client._logs.follower import MAX_PENDING_RECORDS
+from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
 from unibus.errors import UnibusError
@@ -41,6 +43,17 @@ async def announce(
         context_of(client).follower.on_announcement({"log": log, "record": record.decode(), "sealed": sealed})
     await asyncio.gather(*context_of(client).follower.tasks.values())
     return server.requests
+
+
+async def test_internal_error_is_logged_and_reported_as_an_outdated_log(
+    server: FakeControlPlane, bob: Client, room_id: str, monkeypatch, caplog
+) -> None:
+    outdated: list[str | None] = []
+    context_of(bob).follower.watchers.add(outdated.append)
+    fail_once(monkeypatch, LogReplica, "apply_announced")
+    await announce(server, bob, room_log(room_id), server.world.logs[room_log(room_id)][-1])
+    assert outdated == [None]
+    assert "RuntimeError: injected" in caplog.text
 
 
 async def test_records_are_applied_once_and_persisted(

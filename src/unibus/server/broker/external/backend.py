@@ -14,7 +14,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._transport import nats_compat
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks
 from unibus._util.tls import create_client_context
 from unibus.model import subjects
 from unibus.server.broker.auth.callout import CalloutCodec
@@ -55,7 +55,6 @@ class ExternalNats:
         self._random = random
         self._tls: ssl.SSLContext | None = None
         self._on_exit: Callable[[str], None] = lambda _reason: None
-        self._watch_task: asyncio.Task[None] | None = None
         self.lease: int | None = external.lease
         self.port = external.port
 
@@ -86,7 +85,7 @@ class ExternalNats:
             raise BrokerUnavailableError(f"the nats-server at {self._external.address} {problem}")
         return NatsAddress(self._external.address, self._tls, str(info["server_name"]), preflight.CONFIG_HINT)
 
-    async def attach(self, conns: SystemConnections) -> None:
+    async def attach(self, conns: SystemConnections, tasks: BackgroundTasks) -> None:
         """Disconnect all members, then verify the configuration and watch it for changes."""
         prefix = f"the nats-server at {self._external.address}"
         try:
@@ -102,9 +101,7 @@ class ExternalNats:
             raise BrokerUnavailableError(f"{prefix} {problem}") from problem
         if evicted:
             self._log.info("disconnected existing clients for reauthorization", connections=evicted)
-        self._watch_task = asyncio.create_task(
-            self._watch_config(conns, server_id, revision), name="external nats-server"
-        )
+        tasks.spawn(self._watch_config(conns, server_id, revision), "configuration watch")
 
     async def reload_certificates(self) -> None:
         """Do nothing: nats-server's operator renews its certificate."""
@@ -129,10 +126,8 @@ class ExternalNats:
         """Log the failure. The next session disconnects all members."""
         self._log.error("revocation delayed until nats-server responds", address=self._external.address)
 
-    async def stop(self, grace: float) -> None:  # noqa: ARG002 - required by the interface
-        """Stop watching the configuration."""
-        await cancel_tasks(self._watch_task)
-        self._watch_task = None
+    async def stop(self, grace: float) -> None:
+        """Do nothing: nats-server's operator stops it."""
 
     async def _check_logins(self, conns: SystemConnections) -> str:
         """Check that each of the daemon's logins is in the right account, and return nats-server's id."""

@@ -10,7 +10,7 @@ from structlog.typing import FilteringBoundLogger
 from unibus._errors import BrokerUnavailableError, StartupError, describe_os_error
 from unibus._util.addresses import connect_host, host_port
 from unibus._util.files import write_new
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks
 from unibus.server.broker.filestore.stale_index import remove_stale_indexes
 from unibus.server.broker.process import binary, config
 from unibus.server.broker.process.interface import NatsAddress
@@ -40,7 +40,6 @@ class EmbeddedNats:
         self._process: NatsProcess | None = None
         self._digest_task: asyncio.Task[str] | None = None
         self._reserved_ports = ExitStack()
-        self._write_monitor: asyncio.Task[None] | None = None
         self._write_error = ""
         self._route_log = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
         self.port = options.port
@@ -101,9 +100,9 @@ class EmbeddedNats:
         pid = None if self._process is None else self._process.pid
         return NatsAddress(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node, pid=pid)
 
-    async def attach(self, conns: SystemConnections) -> None:
+    async def attach(self, conns: SystemConnections, tasks: BackgroundTasks) -> None:
         """Start monitoring for write errors. The configuration is our own and needs no check."""
-        self._write_monitor = asyncio.create_task(self._monitor_writes(conns), name="write error monitor")
+        tasks.spawn(self._monitor_writes(conns), "write error monitor")
 
     async def _monitor_writes(self, conns: SystemConnections) -> None:
         if self._process is not None:
@@ -144,7 +143,6 @@ class EmbeddedNats:
     async def stop(self, grace: float) -> None:
         """Stop the process and wait for it. It is killed after `grace` seconds."""
         self._reserved_ports.close()
-        await cancel_tasks(self._write_monitor)
         self._write_error = ""
         if self._process is not None:
             await self._process.stop(grace)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from unibus._util.tasks import BackgroundTasks
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -65,8 +66,8 @@ class NatsBackend(Protocol):
             BrokerUnavailableError: nats-server exited, is unreachable or is unsuitable.
         """
 
-    async def attach(self, conns: SystemConnections) -> None:
-        """Ensure that only this daemon admits members, and start monitoring nats-server.
+    async def attach(self, conns: SystemConnections, tasks: BackgroundTasks) -> None:
+        """Ensure that only this daemon admits members, and monitor nats-server in `tasks`.
 
         Raises:
             BrokerUnavailableError: nats-server is misconfigured or does not respond.

@@ -139,7 +139,7 @@ async def _attach(
     """Hand the connections to `scope`, and check that nats-server is suitable."""
     scope.adopt(conns)
     status = await fetch_status(conns, endpoint.name)
-    await context.backend.attach(conns)
+    await context.backend.attach(conns, scope.tasks)
     return NatsMonitor(context, conns, endpoint.name, status, await context.backend.config_digest())
 
 

@@ -8,9 +8,11 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine
 
 import nats.errors
+import structlog
 
 from unibus._errors import BrokerUnavailableError, StartupError
 from unibus._util.tasks import BackgroundTasks, cancel_tasks, resolve_future
+from unibus.errors import UnibusError
 from unibus.server.broker.process.interface import NatsBackend
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -18,6 +20,8 @@ START_TIMEOUT = 120.0
 """Seconds to set up a session, once nats-server has recovered its store."""
 STOP_TIMEOUT = 5.0
 _EXIT_STATUS_DELAY = 0.2
+
+log = structlog.stdlib.get_logger("unibus.broker")
 
 
 class SessionScope:
@@ -82,7 +86,9 @@ class SessionScope:
         self._fail(f"a revocation failed: {error.message}")
         await self._backend.kill()
 
-    def _on_task_error(self, _name: str, error: Exception) -> None:
+    def _on_task_error(self, name: str, error: Exception) -> None:
+        if not isinstance(error, UnibusError | nats.errors.Error | OSError):
+            log.error("background task failed", task=name, exc_info=error)
         if isinstance(error, StartupError):
             self.fatal = error
         self._fail(f"nats-server health check failed: {error}")

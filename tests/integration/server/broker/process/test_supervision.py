@@ -26,6 +26,7 @@ from tests.support.broker.harness import (
 )
 from tests.support.builders import DirectoryBuilder
 from tests.support.directories import read_tree
+from tests.support.internal_errors import fail_once
 from tests.support.polling import eventually
 from tests.support.processes import freeze, nats_server_pids
 from unibus._errors import StartupError
@@ -33,7 +34,7 @@ from unibus._util.tasks import backoff_delays
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.records import read_record
 from unibus.server.broker.cluster.peers import PeerConfirmations
-from unibus.server.broker.process import launch
+from unibus.server.broker.process import launch, write_errors
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.session.monitor import POLL_INTERVAL
 from unibus.server.broker.session.stall import UNRESPONSIVE_TIMEOUT
@@ -168,6 +169,12 @@ async def test_status_and_effects_while_server_is_down(harness: BrokerHarness, t
         await harness.broker.revoke_room(Member().user, ROOM)
         await harness.broker.announce({Member().user}, read_record(DirectoryBuilder().records[0]), {})
     await harness.log.wait_for("nats-server restarted")
+
+
+async def test_failed_write_monitor_restarts_server(harness: BrokerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_once(monkeypatch, write_errors, "_is_store_busy")
+    await harness.log.wait_for("nats-server restarted")
+    assert harness.broker.status().restarts == 1
 
 
 async def test_failed_revocation_kills_server(harness: BrokerHarness, tmp_path: Path) -> None:

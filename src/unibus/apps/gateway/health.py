@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import re
 import time
 from contextlib import suppress
@@ -9,7 +10,7 @@ from typing import get_args
 
 from aiohttp import hdrs, web
 
-from unibus import Room
+from unibus import Client, Room
 from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
 from unibus._util.tasks import BackgroundTasks
@@ -30,6 +31,7 @@ from unibus.errors import (
 )
 
 CHECK_INTERVAL = 5.0  # seconds
+READER_CHECK_INTERVAL = 60.0  # seconds between two test readers, while the bus works; each costs the node a consumer
 # Refusals that are logged, for each token and status.
 LOG_RATE = 1 / 60  # per second
 LOG_BURST = 5
@@ -50,6 +52,7 @@ class HealthMonitor:
         self._problems: dict[GatewayReason, str] = {}
         self._lost_rooms: dict[str, str] = {}  # what is wrong, by room id
         self._checked = asyncio.Event()
+        self._reader_worked_at = -math.inf  # on the monotonic clock
         self._own_check = OwnCheck(bus)
         self._refused = dict.fromkeys(("valid", "unknown", "none"), 0)  # by token
         self._log_limits = TokenBuckets(LOG_RATE, LOG_BURST, max_keys=1000)
@@ -151,9 +154,16 @@ class HealthMonitor:
                 lost[room_id] = _describe_lost_access(name, is_archived=room.archived)
             elif problem := await self._find_key_problem(room):
                 lost[room_id] = problem
-        if room is not None:
+        if room is not None and self._is_reader_check_due(client):
             await self._bus.call(_open_reader(room))  # everything above avoids NATS
+            self._reader_worked_at = time.monotonic()
         return lost
+
+    def _is_reader_check_due(self, client: Client) -> bool:
+        """The client's own pings reveal a lost connection to NATS, and only a working reader ends an outage."""
+        if client.connection_error or self._problems.keys() & {"bus-unreachable", "other"}:
+            return True
+        return time.monotonic() - self._reader_worked_at >= READER_CHECK_INTERVAL
 
     async def _find_key_problem(self, room: Room) -> str | None:
         try:

@@ -6,6 +6,7 @@ import json
 import signal
 import ssl
 from pathlib import Path
+from unittest.mock import patch
 
 import aiohttp
 import pytest
@@ -14,12 +15,16 @@ from yarl import URL
 
 from tests.support.builders import first_identity, identity
 from tests.support.bus import run_bus
+from tests.support.clients import TIMEOUT
 from tests.support.gateway import AppBus, populate, serve_gateway
 from tests.support.pki import LocalCA
+from tests.support.polling import eventually
 from tests.support.users import add_moved_user
 from unibus import connect
 from unibus._errors import BrokerUnavailableError
 from unibus.apps.gateway import health
+from unibus.apps.gateway.heartbeats import OwnCheck
+from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.indexes.loading_gate import LoadingGate
 
 pytestmark = pytest.mark.changes_bus
@@ -151,6 +156,34 @@ async def test_health_gives_the_reason(
             await wait_for("revoked")
     for text in ("unhealthy (bus-unreachable)", "healthy again", "its tokens in private", "unhealthy (revoked)"):
         assert text in caplog.text
+
+
+async def test_idle_health_checks_open_no_reader_but_notice_a_lost_broker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def spy(owner: type, name: str):
+        return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
+
+    monkeypatch.setattr(health, "CHECK_INTERVAL", 0.05)
+    async with run_bus(tmp_path / "data") as node:
+        bus = await populate(node.url, node.data_dir, tmp_path)
+        await asyncio.to_thread(bus.add_token, "cron", "--write=ops")
+        async with serve_gateway(bus, "", timeout=2) as http:
+
+            async def wait_for_status(status: int) -> None:
+                async with asyncio.timeout(TIMEOUT):
+                    while (await http.get("/v1/health")).status != status:  # noqa: ASYNC110 - polling
+                        await asyncio.sleep(0.05)
+
+            await wait_for_status(200)
+            with spy(ConsumerManager, "_create_consumer") as consumers, spy(OwnCheck, "ping_if_due") as checks:
+                await eventually(lambda: checks.call_count >= 5)
+                assert consumers.call_count == 0
+                with monkeypatch.context() as later:
+                    later.setattr(health, "READER_CHECK_INTERVAL", 0)
+                    await eventually(lambda: consumers.called)
+            await node.node.broker.stop()  # the HTTP port still responds
+            await wait_for_status(503)
 
 
 async def test_gateway_is_healthy_while_the_node_refuses_old_history(

@@ -2,31 +2,31 @@
 
 import codecs
 import re
+from contextlib import suppress
 
-lazy from bs4.dammit import EncodingDetector, UnicodeDammit
-
+# The mark of UTF-32 begins like that of UTF-16, so it comes first.
+_MARKS = {"\ufeff".encode(name): name for name in ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be", "utf-8")}
 _MAX_MARK_BYTES = 4
-_EMPTY_TEXTS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)  # the library expects text after a mark
-# The control characters that no text has (https://mimesniff.spec.whatwg.org/#binary-data-byte), and the five bytes
-# that Windows-1252 lacks.
-_BINARY_CHARACTER = re.compile("[\x00-\x08\x0b\x0e-\x1a\x1c-\x1f\x81\x8d\x8f\x90\x9d]")
+# What each byte that `surrogateescape` has escaped means in Windows-1252.
+_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("windows-1252", "replace") for byte in range(0x80, 0x100)}
+# The control characters that neither a text nor a program's output for a terminal has.
+_BINARY_CHARACTER = re.compile("[\x00-\x06\x10-\x1a\x1c-\x1f]")
 
 
 def decode_text(data: bytes, charset: str | None = None) -> str:
-    """Decode text by its byte order mark, which is removed, or else as UTF-8, as `charset` or as Windows-1252.
+    """Decode text by its byte order mark, which is removed, or else as valid UTF-8, or else as `charset`.
 
-    Any bytes are accepted, and line endings are kept.
+    If none of these fits, only the bytes that are not UTF-8 are read as Windows-1252. Line endings are kept.
     """
-    if not data or data in _EMPTY_TEXTS:
-        return ""
-    if charset and "escape" in charset.lower():
-        charset = None  # Python's codecs for string literals can produce lone surrogates
-    if data.isascii() and not is_wide(charset):
-        return data.decode()  # spares most commands the library's import
-    preferred = (charset, "utf-8") if is_wide(charset) else ("utf-8", charset)
-    # Latin-1 takes any byte, so the library never asks an installed detector to guess.
-    encodings = [*filter(None, preferred), "windows-1252", "latin-1"]
-    return UnicodeDammit(data, user_encodings=encodings).unicode_markup or ""
+    if data.startswith(tuple(_MARKS)):
+        data = remove_byte_order_mark(data)
+    elif charset and "escape" not in charset.lower() and (is_wide(charset) or not is_utf8(data)):
+        # Python's codecs for string literals can produce lone surrogates. It knows x-sjis as sjis, and big-5 as big5.
+        for name in (charset, charset.removeprefix("x-").replace("-", "")):
+            with suppress(LookupError, ValueError):
+                return data.decode(name, "replace" if is_wide(charset) else "strict")
+    text = data.decode(errors="surrogateescape")
+    return text if is_utf8(data) else text.translate(_WINDOWS_1252)
 
 
 def decode_escaped(text: str, charset: str | None = None) -> str:
@@ -65,7 +65,7 @@ class StreamTranscoder:
         """Return the converted bytes. A part of the mark or of a character is held back, unless `chunk` is `final`."""
         if self._head is not None:
             chunk = self._head + chunk
-            is_whole_line = b"\n" in chunk and not chunk.startswith(_EMPTY_TEXTS)  # in UTF-16, it is half a character
+            is_whole_line = b"\n" in chunk and not chunk.startswith(tuple(_MARKS))  # in UTF-16, it is half a character
             if len(chunk) < _MAX_MARK_BYTES and not (is_whole_line or final):
                 self._head = chunk
                 return b""
@@ -74,14 +74,10 @@ class StreamTranscoder:
         return chunk if self._decoder is None else self._decoder.decode(chunk, final).encode()
 
     def _remove_mark(self, head: bytes) -> bytes:
-        if head in _EMPTY_TEXTS:
-            return b""
-        if head[:_MAX_MARK_BYTES].isascii():
-            return head
-        rest, encoding = EncodingDetector.strip_byte_order_mark(head)
-        if encoding and encoding != "utf-8":
-            self._decoder = codecs.getincrementaldecoder(encoding)(errors="replace")
-        return rest
+        mark = next(filter(head.startswith, _MARKS), b"")
+        if mark and mark != codecs.BOM_UTF8:
+            self._decoder = codecs.getincrementaldecoder(_MARKS[mark])(errors="replace")
+        return head.removeprefix(mark)
 
 
 def remove_byte_order_mark(data: bytes) -> bytes:

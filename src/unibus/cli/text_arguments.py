@@ -76,7 +76,7 @@ def encode_arguments(arguments: Iterable[str]) -> bytes:
 
 
 def to_utf8(data: bytes) -> bytes:
-    """Convert text from the locale's encoding or Windows-1252. UTF-8 and binary data are returned unchanged."""
+    """Convert text that is not UTF-8, preferring the locale's encoding. Binary data is returned unchanged."""
     if is_utf8(data):
         return data
     text = decode_text(data, locale.getencoding())

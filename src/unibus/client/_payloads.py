@@ -8,7 +8,7 @@ from pydantic import TypeAdapter, ValidationError
 from pydantic_core import ErrorDetails, SchemaValidator
 
 from unibus._errors import InvalidPayloadError
-from unibus._util.decoding import decode_text
+from unibus._util.decoding import decode_text, is_utf8, remove_byte_order_mark
 from unibus._util.json_shape import is_nested_deeper
 from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError
@@ -25,17 +25,14 @@ _adapter_for = lru_cache(TypeAdapter[Any])
 
 def parse_payload(data: bytes, label: str, model: type | None = None) -> Any:
     """Parse a payload as JSON, or as `model`. `label` names its message, request or signal in the error."""
-    data = decode_text(data).encode()
     max_depth = _MAX_DEPTH if model is None else _MAX_MODEL_DEPTH
     try:
-        value = load_json(data, max_depth=max_depth, big_integers=True)
+        data = _convert_to_utf8(data, label)
+        value = _load(data, label, max_depth)
     except InvalidInputError as error:
-        message = f"{label} is not valid JSON"
-        if is_nested_deeper(data, max_depth):
-            message = f"{label} is nested more than {max_depth} levels deep"
         if model is None:
-            raise InvalidInputError(message) from error
-        raise InvalidPayloadError(message, retry=False) from None
+            raise
+        raise InvalidPayloadError(error.message, retry=False) from None
     if model is None:
         return value
     adapter = _adapter_for(model)
@@ -44,6 +41,27 @@ def parse_payload(data: bytes, label: str, model: type | None = None) -> Any:
     except ValidationError as error:  # its own text quotes the payload, so the error is not chained
         summary = _summarize(error, adapter)
         raise InvalidPayloadError(f"{label} is not a valid {error.title}: {summary}", retry=False) from None
+
+
+def _convert_to_utf8(data: bytes, label: str) -> bytes:
+    """Convert a payload that is in one encoding. A program must not act on a value that may be damaged."""
+    data = remove_byte_order_mark(data)
+    if is_utf8(data):
+        return data
+    if not data.decode(errors="ignore").isascii():
+        raise InvalidInputError(
+            f"{label} is not valid JSON: it mixes UTF-8 with other bytes, as after a cut within a character"
+        )
+    return decode_text(data).encode()
+
+
+def _load(data: bytes, label: str, max_depth: int) -> Any:
+    try:
+        return load_json(data, max_depth=max_depth, big_integers=True)
+    except InvalidInputError as error:
+        if is_nested_deeper(data, max_depth):
+            raise InvalidInputError(f"{label} is nested more than {max_depth} levels deep") from error
+        raise InvalidInputError(f"{label} is not valid JSON") from error
 
 
 @lru_cache

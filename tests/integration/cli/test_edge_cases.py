@@ -103,7 +103,7 @@ def test_send_imports_nothing_for_rare_paths(ada: CliUser, room: str) -> None:
     )
     own = ("apps", "server", "model.api.health", "model.backup", *(f"client.{name}" for name in client))
     lazy = ["filelock.asyncio"] if "__getattr__" in vars(filelock) else []  # older releases always import it
-    unneeded = (*lazy, "bs4", "cachetools", "websockets", "rich", "structlog", *(f"unibus.{name}" for name in own))
+    unneeded = (*lazy, "cachetools", "websockets", "rich", "structlog", *(f"unibus.{name}" for name in own))
     assert {name for name in modules if name.startswith(unneeded)} == set()
 
 

@@ -93,6 +93,13 @@ def test_json_is_read_in_each_form(saved: Any) -> None:
     assert message.json() == message.json(list[str]) == lines
 
 
+@pytest.mark.parametrize("model", [None, dict[str, str]])
+def test_json_refuses_a_mixture_of_encodings(model: Any) -> None:
+    message = message_with('{"name": "Müller", "note": "Gr'.encode() + b'\xc3"}')
+    with pytest.raises(InvalidInputError, match="mixes UTF-8 with other bytes"):
+        message.json(model)
+
+
 @pytest.mark.parametrize(("model", "depth"), [(None, 256), (list[Any], 200)])
 def test_the_stated_depth_is_the_limit(model: Any, depth: int) -> None:
     nested = "[" * depth + "1" + "]" * depth

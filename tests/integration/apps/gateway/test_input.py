@@ -64,6 +64,14 @@ def test_each_form_of_a_body_gives_the_same_alert(gateway, saved):
     asyncio.run(post_each_format())
 
 
+@pytest.mark.parametrize("content_type", ["text/plain", "text/plain; charset=utf-8"])
+@pytest.mark.parametrize("text", ["Größe überschritten", "сбой", "❌ failed\b"])
+async def test_a_cut_character_damages_only_itself(http, text, content_type):
+    body = f"ä {text} ä".encode()[1:-1]
+    event = await request(http, "POST", "/ops", data=body, headers={"Content-Type": content_type})
+    assert (event["message"], "attachment" in event) == (f"¤ {text} Ã", False)
+
+
 async def test_forms_queries_and_headers_in_windows_1252(http):
     fields = {"message": f"{TEXT} €"}
     escaped = urlencode(fields, encoding="windows-1252")

@@ -245,6 +245,14 @@ def test_date_line_when_day_changes(ada: CliUser, daemon: RunningBus, room: str)
     )
 
 
+def test_a_cut_character_damages_only_itself(ada: CliUser, room: str) -> None:
+    cut = "ä Größe ❌".encode()[1:]
+    ada.run_ok("send", room, "--whole", b"--title=" + cut, stdin=cut)
+    ada.run_ok("send", room, stdin=cut)
+    alert, line = ada.run_json("tail", room, "--since", "start", "--no-follow")
+    assert alert["headers"]["title"] == alert["text"] == line["text"] == "¤ Größe ❌"
+
+
 def test_binary_round_trip(ada: CliUser, room: str) -> None:
     assert "not UTF-8" in ada.run("send", room, b"\xff\x01").err
     assert "not UTF-8" in ada.run("send", room, stdin=b"\x00\xff\n").err

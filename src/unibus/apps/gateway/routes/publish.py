@@ -288,8 +288,6 @@ def _is_picture(head: bytes, content_type: str) -> bool:
 
 
 def _may_be_ntfy_json(head: bytes, charset: str | None) -> bool:
-    if len(head) > MAX_TEXT_BYTES:
-        head = head[: len(head) // 2 * 2]  # it may end within a character of UTF-16
     text = decode_text(head, charset)
     return text.lstrip().startswith("{") and '"topic"' in text
 

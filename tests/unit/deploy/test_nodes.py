@@ -82,7 +82,8 @@ def test_parses_example() -> None:
         ("next 192.0.2.9 10.9.0.9 -lroot /opt/unibus", "'-lroot' is not a valid user"),
         ("next 192.0.2.9 10.9.0.9 root;id /opt/unibus", "'root;id' is not a valid user"),
         ("next 192.0.2.9 10.9.0.9 root /opt/$(id)", "is not a valid path"),
-        ("next 192.0.2.9 10.9.0.9 root /opt/'unibus'", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /opt/\"'unibus'\"", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /opt/uni#bus", "is not a valid path"),
         # unsafe targets for rsync --delete
         ("next 192.0.2.9 10.9.0.9 root /", "is not a valid path"),
         ("next 192.0.2.9 10.9.0.9 root /opt", "is not a valid path"),
@@ -123,13 +124,19 @@ def test_rejects_unknown_or_duplicate_setting(line: str, reason: str) -> None:
         ("HTTP_PORT=8470", "HTTP_PORT=4250", "must differ"),
         ("HTTP_PORT=8470", "HTTP_PORT=22", "which ssh uses"),
         ("CLUSTER_NAME=example", "CLUSTER_NAME=", "CLUSTER_NAME must be"),
-        ("CLUSTER_NAME=example", 'CLUSTER_NAME="example"', "CLUSTER_NAME must be"),
+        ("CLUSTER_NAME=example", 'CLUSTER_NAME="example', "CLUSTER_NAME has an unclosed quote"),
         ("KV_REPLICAS=3", "KV_REPLICAS=2", "KV_REPLICAS must be 1, 3 or 5"),
         ("KV_REPLICAS=3", "KV_REPLICAS=5", "at most the number of nodes"),
     ],
 )
 def test_rejects_invalid_value(old: str, new: str, reason: str) -> None:
     assert reason in parse_error(NODES.replace(old, new))
+
+
+@pytest.mark.parametrize("form", [r'\1="\2"', r"\1='\2'", r"\1=\2 # it's <MINE>", '\\1="\\2"\t#comment'])
+def test_quotes_and_comments_are_read_as_in_a_shell(form: str) -> None:
+    plain = NODES + "TRUSTED_PROXY=10.0.0.1 10.0.0.2\nNATS_OPERATOR=\n"
+    assert parse(re.sub(r"(?m)^(\w+)=(.*)$", form, plain)) == parse(plain)
 
 
 def test_reports_all_errors() -> None:

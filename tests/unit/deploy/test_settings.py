@@ -86,5 +86,5 @@ def test_daemon_settings_reach_the_daemon() -> None:
     assert all(f"`{name}`" in (ROOT / "deploy/cluster/README.md").read_text() for name in DAEMON_SETTINGS)
     cluster = parse(NODES + "BLOB_QUOTA_PER_USER=50G\n")
     assert "\nUNIBUS_BLOB_QUOTA_PER_USER=50G\n" in render(cluster, cluster.nodes[0])
-    with pytest.raises(InvalidInputError, match="without quotes"):
-        parse(NODES + 'BLOB_QUOTA_PER_USER="50G"\n')
+    with pytest.raises(InvalidInputError, match="not a valid value"):
+        parse(NODES + 'BLOB_QUOTA_PER_USER="$SIZE"\n')

@@ -5,6 +5,7 @@ Invalid values are never corrected silently.
 """
 
 import re
+import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -37,6 +38,7 @@ _FORBIDDEN_PARENTS = (DATA_DIR, "/var/tmp")  # noqa: S108 - a deny list
 In the data directory, the service could replace programs that root runs. The service's sandbox hides `/var/tmp`.
 """
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
+_COMMENT = re.compile(r"(^|\s)#.*")  # shlex, unlike a shell, would also cut /opt/a#b short
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
 DAEMON_SETTINGS = frozenset(
     {
@@ -113,8 +115,8 @@ def parse(text: str) -> ClusterSpec:
     """
     if is_binary(text):
         raise InvalidInputError("not a text file")
-    lines = [(number, line.strip()) for number, line in enumerate(text.splitlines(), 1)]
-    lines = [(number, line) for number, line in lines if line and not line.startswith("#")]
+    lines = [(number, _COMMENT.sub("", line).strip()) for number, line in enumerate(text.splitlines(), 1)]
+    lines = [(number, line) for number, line in lines if line]
     if placeholders := dict.fromkeys(match for _, line in lines for match in _PLACEHOLDER.findall(line)):
         raise InvalidInputError(f"replace these placeholders with real values: {', '.join(placeholders)}")
     settings, rows, errors = _split_lines(lines)
@@ -154,7 +156,12 @@ def _split_lines(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[
     rows: list[tuple[int, str]] = []
     errors: list[str] = []
     for number, line in lines:
-        key, equals, value = line.partition("=")
+        key, equals, quoted = line.partition("=")
+        try:
+            value = " ".join(shlex.split(quoted))
+        except ValueError:
+            errors.append(f"line {number}: {key} has an unclosed quote, or ends with a backslash")
+            continue
         if equals and key == "NODE":
             rows.append((number, value))
         elif not equals or key not in _SETTINGS:
@@ -162,7 +169,7 @@ def _split_lines(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[
         elif key in settings:
             errors.append(f"line {number}: {key} is set twice")
         elif key in DAEMON_SETTINGS and not _DAEMON_VALUE.fullmatch(value):
-            errors.append(f"line {number}: {value!r} is not a valid value for {key}: write it without quotes")
+            errors.append(f"line {number}: {value!r} is not a valid value for {key}")
         else:
             settings[key] = value
     return settings, rows, errors

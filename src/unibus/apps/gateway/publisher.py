@@ -46,11 +46,12 @@ MAX_ATTEMPTS = 50_000  # failed requests that are remembered; the oldest are for
 
 @dataclass(frozen=True, slots=True)
 class PublishResult:
-    """A stored message. `draft` lacks what this request had to leave out."""
+    """A stored message. `draft` lacks what this request had to leave out, and `upload_problem` says why."""
 
     draft: Draft
     position: Receipt
     attachment: Attachment | Blob | None
+    upload_problem: str | None
 
 
 @dataclass(slots=True)
@@ -123,6 +124,7 @@ class Publisher:
             self._resolved_at[_hash_series(draft)] = time.time()
         attempt = self._find_failed(draft) or _Attempt(key)
         stored = draft
+        problem = None
         try:
             may_be_stored = draft.key or attempt.failed_at  # otherwise the key is new
             position = await self._bus.call(sender.find(attempt.key)) if may_be_stored else None
@@ -159,7 +161,7 @@ class Publisher:
                 del self._failed[request]  # without a key, the next identical request is a new alert
         elif not draft.key:
             sender.forget(key)  # no other request knows it
-        return PublishResult(stored, position, attachment)
+        return PublishResult(stored, position, attachment, problem)
 
     def _fit_to_budget(self, token: Token, draft: Draft, attempt: _Attempt) -> Draft:
         """Return the form of a draft that its token has paid for. Retries are free, so an outage drains no budget."""

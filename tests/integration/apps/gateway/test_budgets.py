@@ -46,11 +46,11 @@ async def http(app_bus: AppBus, source: Source) -> AsyncIterator[aiohttp.ClientS
 
 
 async def exhaust(request: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> int:
-    """Repeat a request until the budget refuses it, and return how often it succeeded."""
+    """Repeat a request until the budget refuses it, and return how often its message was stored."""
     for count in range(100):
         response = await request()
         text = await response.text()
-        if response.status != 200:
+        if response.status != 200 and "the message is stored" not in text:
             assert response.status == 429, text
             assert "exceeds its budget" in text
             assert int(response.headers["Retry-After"]) > 0
@@ -141,17 +141,17 @@ async def test_a_storm_of_urgent_alerts_can_be_resolved(source: Source, http: ai
 
 
 async def test_the_text_arrives_without_a_file_over_the_budget(source: Source, http: aiohttp.ClientSession) -> None:
-    async def upload(key: str, size: int) -> dict[str, str]:
+    async def upload(key: str, size: int) -> int:
         path = f"/{source.name}?filename=door.jpg&message=Motion&click=https://example.org/"
         response = await http.put(path, data=bytes(size), headers={"Idempotency-Key": key})
-        assert response.status == 200
-        return dict(await response.json())
+        assert response.ok or "the message is stored, but its file is not" in await response.text()
+        return response.status
 
-    assert "attachment" not in await upload("larger than the budget", 300_000)
-    assert "attachment" in await upload("first", 100_000)
-    event = await upload("second", 100_000)
-    assert event["message"].startswith("Motion\n(the attached file was dropped, because this source is over its budget")
-    assert (await upload("second", 100_000))["id"] == event["id"]
+    assert await upload("larger than the budget", 300_000) == 413
+    assert await upload("first", 100_000) == await upload("first", 100_000) == 200
+    assert await upload("second", 100_000) == await upload("second", 100_000) == 413
+    _, _, second = (message for message in await source.messages() if message.source)
+    assert second.text.startswith("Motion\n(the attached file was dropped, because this source is over its budget")
     assert len(await source.room.blobs()) == 1
     await wait_for_alert(source)
 
@@ -194,8 +194,10 @@ async def test_every_other_alert_arrives_without_its_body(source: Source, http: 
         requests.append(partial(http.post, url, data=LOG_LINES, headers={header: "3"}))
     for request in requests:
         response = await request()
-        assert response.status == 200, request
-        assert "the attached file was dropped" in (await response.json())["message"]
+        assert response.status == 413, request
+        assert "because this source is over its budget for files" in (await response.json())["error"]
+    texts = [message.text for message in await source.messages()]
+    assert sum("the attached file was dropped" in text for text in texts) == len(requests)
 
 
 async def test_the_text_arrives_if_a_file_cannot_be_buffered(
@@ -203,9 +205,10 @@ async def test_the_text_arrives_if_a_file_cannot_be_buffered(
 ) -> None:
     monkeypatch.setattr(disk_reserve, "reserve_size", lambda total: total)
     response = await http.put(f"/{source.name}?filename=a&message=Motion", data=bytes(900_000))
-    text = (await response.json())["message"]
-    assert text.startswith("Motion\n(the attached file was dropped")
-    assert "low on disk space" in text
+    assert response.status == 413
+    (message,) = await source.messages()
+    assert message.text.startswith("Motion\n(the attached file was dropped")
+    assert "low on disk space" in message.text
     assert await source.room.blobs() == []
 
 

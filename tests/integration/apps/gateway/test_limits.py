@@ -169,8 +169,8 @@ async def test_a_full_quota_asks_senders_to_retry(tmp_path: Path) -> None:
                 assert len(await source.room.blobs()) == 1
 
                 response = await http.post(room_path, data=file)  # a second copy exceeds the quota for files
-                assert response.status == 200
-                assert "dropped, because the server cannot store it" in (await response.json())["message"]
+                assert response.status == 413
+                assert "because the server cannot store it" in (await response.json())["error"]
                 assert len(await source.room.blobs()) == 1
 
 
@@ -180,6 +180,6 @@ async def test_the_gateway_does_not_sign_the_nodes_reason_for_refusing_a_file(ap
     with patch.object(Room, "put_blob", side_effect=QuotaExceededError("visit evil.example")):
         async with serve_gateway(app_bus, token) as http:
             response = await http.put("/ops", data="log", headers={"Filename": "job.log", "Message": "Done"})
-            assert response.status == 200
+            assert response.status == 413
     (message,) = await ops.history(1)
     assert message.text == "Done\n(the attached file was dropped, because the server cannot store it: quota exceeded)"

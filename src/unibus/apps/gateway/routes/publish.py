@@ -1,4 +1,4 @@
-"""Handlers that publish. A 200 means that the bus has stored the message."""
+"""Handlers that publish. A 200 means that the bus has stored the message, and the file that was uploaded with it."""
 
 import asyncio
 import hashlib
@@ -113,9 +113,15 @@ class PublishRoutes:
             with self._access.reserve(request, token, FILE_LOAD), open_buffer() as file:
                 upload = await self._buffer_upload(request, name, head, file)
                 upload = replace(upload, is_essential=_is_only_content(head, request.content_type, options))
-                return await self._respond(request, token, topic, alert, upload)
+                result = await self._send(request, token, topic, alert, upload)
         except OSError as error:
             raise StorageUnavailableError(f"cannot buffer the upload: {describe_os_error(error)}") from error
+        if result.attachment is None:  # senders do not retry a 413, so the text is not repeated
+            cause = f", because {result.upload_problem}" if result.upload_problem else ""
+            raise TooLargeError(
+                f"the message is stored, but its file is not{cause}: keep the file until there is space"
+            )
+        return _format_receipt(request, topic, result)
 
     async def _buffer_upload(self, request: web.Request, name: str, head: bytes, file: BinaryIO) -> Upload:
         """Copy the body to `file`. Read on if the disk is full, because the digest identifies the request's retries."""
@@ -230,14 +236,7 @@ class PublishRoutes:
         self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None, kind: str = ""
     ) -> web.Response:
         result = await self._send(request, token, topic, alert, upload, kind)
-        draft = result.draft
-        event = events.describe_event("message", topic, result.position, time.time())
-        event |= events.describe_content(draft.body, draft.headers, draft.content_type)
-        event |= events.describe_origin(result.position.id, draft.reply_to, draft.source, bot=bool(draft.reply_to))
-        files = partial(files_url, request, draft.room_id)
-        if result.attachment is not None:
-            event["attachment"] = events.describe_file(result.attachment, files())
-        return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
+        return _format_receipt(request, topic, result)
 
     async def _send(
         self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None, kind: str = ""
@@ -269,6 +268,17 @@ class PublishRoutes:
         result = await self._publisher.publish(token, draft, check_access)
         await self._checks.report_message(token, room_id, result.position)
         return result
+
+
+def _format_receipt(request: web.Request, topic: str, result: PublishResult) -> web.Response:
+    draft = result.draft
+    event = events.describe_event("message", topic, result.position, time.time())
+    event |= events.describe_content(draft.body, draft.headers, draft.content_type)
+    event |= events.describe_origin(result.position.id, draft.reply_to, draft.source, bot=bool(draft.reply_to))
+    files = partial(files_url, request, draft.room_id)
+    if result.attachment is not None:
+        event["attachment"] = events.describe_file(result.attachment, files())
+    return web.Response(body=events.encode_event(event, MAX_RECEIPT_BYTES, files), content_type=_JSON)
 
 
 def _upload_bytes(name: str, data: bytes) -> Upload:

@@ -30,12 +30,10 @@ from unibus.apps.gateway.access import FILE_LOAD, AccessControl, read_chunk
 from unibus.apps.gateway.checks import TokenChecks
 from unibus.apps.gateway.drafts import Draft, Upload
 from unibus.apps.gateway.formats import ntfy, payload
-from unibus.apps.gateway.formats.alerts import MAX_GROUP_BYTES, TruncatedGroup, from_alerts, summarize_alerts
-from unibus.apps.gateway.formats.github import summarize_github
+from unibus.apps.gateway.formats.alerts import TruncatedGroup
 from unibus.apps.gateway.formats.gotify import GotifyMessage, from_gotify
 from unibus.apps.gateway.formats.payload import MAX_FORM_FIELDS, MAX_JSON_BYTES, MAX_TEXT_BYTES
-from unibus.apps.gateway.formats.slack import from_slack
-from unibus.apps.gateway.formats.uptime_kuma import from_uptime_kuma
+from unibus.apps.gateway.formats.webhooks import WEBHOOKS
 from unibus.apps.gateway.publisher import Publisher, PublishResult
 from unibus.apps.gateway.routes.request import files_url, read_options, read_query
 from unibus.errors import InvalidInputError, TooLargeError
@@ -43,7 +41,6 @@ from unibus.errors import InvalidInputError, TooLargeError
 PREVIEW_LENGTH = 1000  # characters of a text that is attached as a file
 MAX_RECEIPT_BYTES = 4096  # ntfy's command line reads no more
 _JSON = "application/json"
-_TEMPLATES = ("alertmanager", "grafana", "github", "uptime-kuma")
 _ALERT_OPTIONS = {"title", "message", "priority", "tags", "filename", "sequence_id"}
 _MAX_REMEMBERED_GROUPS = 10_000
 
@@ -60,13 +57,13 @@ class PublishRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes, in the order in which they must be tried."""
+        templates = "|".join(name for name, webhook in WEBHOOKS.items() if not webhook.body_prefix)
         handlers = {
             "/{topic}": self._publish,
             "/": self._publish_json,
             "/message": self._publish_gotify,
             "/{topic}/message": self._publish_gotify,
-            "/{topic}/slack": self._publish_slack,
-            "/{topic}/{template:alertmanager|grafana|github}": self._publish,
+            f"/{{topic}}/{{template:{templates}}}": self._publish,
             "/{topic}/{verb:publish|send|trigger}": self._publish,
             "/{topic}/{sequence_id}": self._publish,
         }
@@ -96,10 +93,10 @@ class PublishRoutes:
                 options = ntfy.merge_options((*options.items(), *fields))
                 return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
         text = None if is_file else _find_text(request, head)
-        if text is not None and options.get("sequence_id") == "uptime-kuma" and text.startswith('{"heartbeat":'):
-            del options["sequence_id"]  # the path names the template, as for the others, but was a valid id first
-            alert = ntfy.apply_options(options, from_uptime_kuma(payload.parse_object(text.encode())))
-            return await self._respond(request, token, topic, alert)
+        webhook = WEBHOOKS.get(options.get("sequence_id", ""))
+        if text and webhook and webhook.body_prefix and text.startswith(webhook.body_prefix):
+            template = options.pop("sequence_id")
+            return await self._publish_webhook(request, token, topic, options, template, text.encode())
         if text is not None:
             content_type = request.content_type if request.content_type in {MARKDOWN, _JSON} else None
             alert = ntfy.apply_options(options, Alert(text, content_type=content_type))
@@ -148,38 +145,44 @@ class PublishRoutes:
         self, request: web.Request, token: Token, topic: str, options: dict[str, str]
     ) -> web.Response:
         template = options["template"].lower()
-        upload = None
-        if not (ntfy.is_true(template) or template in _TEMPLATES):
-            raise InvalidInputError(f"unknown template {template!r:.40}: use {', '.join(_TEMPLATES)} or yes")
-        if template in {"alertmanager", "grafana"}:
-            return await self._publish_group(request, token, topic)
-        body = await self._read_json(request)
-        fields = payload.parse_object(body, request.charset)
-        if template == "github":
-            alert = summarize_github(fields, request.headers.get("X-GitHub-Event", ""))
-            upload = _upload_bytes("github.txt" if body.startswith(b"payload=") else "github.json", body)
-        elif ntfy.is_true(template):
-            options = ntfy.fill_options(options, fields)
-            alert = Alert("" if options.get("message") else "\n".join(list_fields(fields)))
-        else:
-            alert = from_uptime_kuma(fields)
-        return await self._respond(request, token, topic, ntfy.apply_options(options, alert), upload)
+        if template in WEBHOOKS:
+            body = await self._read_json(request, WEBHOOKS[template].max_bytes)
+            return await self._publish_webhook(request, token, topic, options, template, body)
+        if not ntfy.is_true(template):
+            raise InvalidInputError(f"unknown template {template!r:.40}: use {', '.join(WEBHOOKS)} or yes")
+        fields = payload.parse_object(await self._read_json(request), request.charset)
+        options = ntfy.fill_options(options, fields)
+        alert = Alert("" if options.get("message") else "\n".join(list_fields(fields)))
+        return await self._respond(request, token, topic, ntfy.apply_options(options, alert))
 
-    async def _publish_group(self, request: web.Request, token: Token, topic: str) -> web.Response:
-        body = await self._read_json(request, MAX_GROUP_BYTES)
+    async def _publish_webhook(
+        self, request: web.Request, token: Token, topic: str, options: dict[str, str], template: str, body: bytes
+    ) -> web.Response:
+        # 1. Convert the body.
+        webhook = WEBHOOKS[template]
         try:
-            alert = from_alerts(payload.parse_object(body))
+            alert = webhook.convert(payload.parse_object(body, request.charset), request.headers)
         except TooLargeError:
-            alert = await asyncio.to_thread(summarize_alerts, body)
-        if not (alert.text or alert.title):
-            raise InvalidInputError("the webhook has no alerts: send the payload of Alertmanager or Grafana")
-        options = read_options(request)
+            if webhook.summarize is None:
+                raise
+            alert = await asyncio.to_thread(webhook.summarize, body)
+        if webhook.empty_error and not (alert.text or alert.title):
+            raise InvalidInputError(webhook.empty_error)
+
+        # 2. Keep a truncated group's priority, because the alert that set it may be among those left out.
         series = payload.hash_values(token.name, topic, options.get("sequence_id"), alert.sequence_id)
-        if isinstance(alert, TruncatedGroup):  # the alert that set its priority may be among those left out
+        if isinstance(alert, TruncatedGroup):
             alert = replace(alert, priority=max(alert.priority, self._group_priorities.get(series, 0)))
         if alert.sequence_id:
             self._group_priorities[series] = alert.priority
-        return await self._respond(request, token, topic, ntfy.apply_options(options, alert))
+
+        # 3. Store the alert, and respond.
+        suffix = ".txt" if body.startswith(b"payload=") else ".json"
+        upload = _upload_bytes(template + suffix, body) if webhook.attach_body else None
+        result = await self._send(request, token, topic, ntfy.apply_options(options, alert), upload)
+        if webhook.response_text:
+            return web.Response(text=webhook.response_text)
+        return _format_receipt(request, topic, result)
 
     async def _resolve(self, request: web.Request, token: Token) -> web.Response:
         alert = ntfy.apply_options(read_options(request) | {"status": "resolved"}, Alert(""))
@@ -190,13 +193,6 @@ class PublishRoutes:
         topic, fields = ntfy.parse_json_message(await self._read_json(request))
         options = ntfy.merge_options((*read_options(request).items(), *fields.items()))
         return await self._respond(request, token, topic, ntfy.apply_options(options, Alert("")))
-
-    async def _publish_slack(self, request: web.Request, token: Token) -> web.Response:
-        topic = request.match_info["topic"]
-        token.authorize("write", topic)
-        alert = from_slack(payload.parse_object(await self._read_json(request), request.charset))
-        await self._send(request, token, topic, ntfy.apply_options(read_options(request), alert))
-        return web.Response(text="ok")  # Slack clients check for this body
 
     async def _publish_gotify(self, request: web.Request, token: Token) -> web.Response:
         if "topic" in request.match_info:
@@ -233,9 +229,9 @@ class PublishRoutes:
         raise TooLargeError(f"the body exceeds the size limit of {limit} bytes: split it, or send it as a file")
 
     async def _respond(
-        self, request: web.Request, token: Token, topic: str, alert: Alert, upload: Upload | None = None, kind: str = ""
+        self, request: web.Request, token: Token, topic: str, alert: Alert, kind: str = ""
     ) -> web.Response:
-        result = await self._send(request, token, topic, alert, upload, kind)
+        result = await self._send(request, token, topic, alert, kind=kind)
         return _format_receipt(request, topic, result)
 
     async def _send(

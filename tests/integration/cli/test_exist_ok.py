@@ -117,7 +117,7 @@ def test_member_must_be_as_requested(ada: CliUser, room: str, add_user: UserFact
 def test_unchanged_retention_appends_no_record(ada: CliUser, room: str, add_user: UserFactory, name: str) -> None:
     member = add_user(name)
     ada.run_ok("room", "add", room, name)
-    retain = ("room", "retention", room, "--age", "12h")
+    retain = ("room", "retention", room, "--age", "12h", "--size", "none")
     (first,) = ada.run_json(*retain)
     assert first["changed"]
     before = ada.run_json("room", "show", room)

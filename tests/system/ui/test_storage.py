@@ -1,4 +1,4 @@
-"""The Storage page shows each room's real size and limits."""
+"""The Storage page shows each room's real size and limits, and a limit that endangers jobs needs a confirmation."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ from playwright.async_api import Locator, Page, expect
 from tests.support.bus import RunningBus, run_bus
 from tests.support.polling import eventually
 from tests.support.ui import account_of
-from tests.system.ui.pages import OpenPage, check_all_variants, press, see, visit
+from tests.system.ui.pages import OpenPage, check_all_variants, press, see, submit, visit
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -68,3 +68,19 @@ async def test_size_is_unknown_while_the_node_measures(
         await visit(page, "Storage")
         await expect(cell(page, "chat", "Size of messages")).to_have_text("Unknown")
         await check_all_variants(page, "storage-unknown", "still measuring")
+
+
+async def test_a_limit_that_endangers_a_job_is_confirmed(open_page: OpenPage, tmp_path: Path) -> None:
+    async with run_bus(tmp_path / "data", users=["ada"]) as bus, bus.connect_as("ada") as ada:
+        room = await ada.create_room("jobs")
+        await room.queue("mail").enqueue("next week", delay=7 * 86_400)
+        page = await open_page(account_of("ada", bus.url, tmp_path))
+        await visit(page, "jobs")
+        await press(page, "Room details")
+        await press(page, "Change retention")
+        await page.get_by_label("Maximum age").select_option(value="86400")
+        await press(page, "Save")
+        await see(page, "can delete unfinished jobs (1 in queue mail)")
+        assert (await ada.room("jobs")).retention.max_age is None
+        await submit(page, "Save anyway")
+        assert (await ada.room("jobs")).retention.max_age == 86_400

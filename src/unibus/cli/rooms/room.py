@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Coroutine
-from math import inf
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -28,9 +28,10 @@ from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError, VerificationError
 from unibus.model.names import check_room_id
 from unibus.model.sizes import format_size, parse_size
-lazy from unibus import Client, History, Room, RoomInvitation, RoomRole, User
+lazy from unibus import Client, History, Retention, Room, RoomInvitation, RoomRole, User
 lazy from unibus.apps._invite_links import describe_history
 lazy from unibus.client.setup.provisioning import ensure_member, ensure_retention, ensure_room
+lazy from unibus.client.setup.retention import describe_endangered_jobs, select_tighter
 
 _PURGE_TIMEOUT = 600.0  # seconds; the node responds once it has deleted everything
 
@@ -419,50 +420,79 @@ def rotate(cli: CliContext, room: str) -> None:
 
 @command.command(
     "retention",
-    epilog=examples("unibus room retention ops --age 30d --size 2g", "unibus room retention ops"),
+    epilog=examples(
+        "unibus room retention ops",
+        "unibus room retention ops --age 30d --size 2g",
+        "unibus room retention ops --age none",
+    ),
 )
 @click.argument("room")
-@click.option("--age", metavar="DURATION", help="Delete messages and files older than this, such as 12h or 30d.")
-@click.option("--size", metavar="SIZE", help="Delete the oldest messages above this total, such as 500m or 2g.")
-@click.option("--yes", is_flag=True, help="Tighten a limit without asking.  [default: if there is no terminal]")
+@click.option("--age", metavar="DURATION", help="Delete messages and files older than this, such as 12h, 30d or none.")
+@click.option("--size", metavar="SIZE", help="Delete the oldest messages above this total, such as 500m, 2g or none.")
+@click.option("--yes", is_flag=True, help="Tighten a limit without asking, even if that can delete unfinished jobs.")
 @pass_cli
 def retain(cli: CliContext, room: str, age: str | None, size: str | None, *, yes: bool) -> None:
-    """Set how long a room keeps messages and files.
+    """Show or set how long a room keeps messages and files.
 
-    Each call replaces both limits, so a limit that you omit is removed. Without options, everything is retained. Files
-    do not count towards --size. In --age, m means minutes. On a terminal, the command asks before it tightens a limit
-    of a room that has messages or files. If the room already has these limits, nothing is written, and `changed` is
-    false with --json.
+    Without options, shows the limits. A limit that you omit stays as it is, and `none` removes a limit. Files do not
+    count towards --size. In --age, m means minutes. If the room already has these limits, nothing is written, and
+    `changed` is false with --json.
+
+    On a terminal, the command asks before it tightens a limit of a room that has messages or files. A script needs
+    --yes only if the new limit can delete unfinished jobs that were submitted to a queue, or if the room is too large
+    to search for such jobs.
 
     With an age limit, an honest node stops serving older messages and files within about a minute (ten minutes on a
     large bus), and leaves them out of later backups. Someone who steals a device later cannot fetch the expired
     messages and files. An age limit is not forward secrecy: no key is destroyed. Ciphertext can remain on the node's
     disk, in earlier backups, or with anyone who recorded it, and any member's identity decrypts that ciphertext.
     """
-    seconds = None if age is None else parse_duration(age)
-    max_bytes = None if size is None else parse_size(size)
-    if not yes and sys.stdin.isatty() and sys.stderr.isatty():
-        _confirm_retention(cli, room, seconds, max_bytes)
-    changed = cli.run_in_room(room, lambda target: ensure_retention(target, seconds, max_bytes))
-    value = {"room": room, "retention": {"seconds": seconds, "bytes": max_bytes}, "changed": changed}
-    cli.print_result(value, f"{room} retains {describe_retention(seconds, max_bytes)}")
+    changes: dict[str, int | None] = {}
+    if age is not None:
+        changes["max_age"] = None if age == "none" else parse_duration(age)
+    if size is not None:
+        changes["max_bytes"] = None if size == "none" else parse_size(size)
+    if changes and not yes:
+        _confirm_retention(cli, room, changes)
+
+    async def apply(target: Room) -> tuple[Retention, bool]:
+        limits = replace(target.retention, **changes)
+        return limits, bool(changes) and await ensure_retention(target, limits.max_age, limits.max_bytes)
+
+    limits, changed = cli.run_in_room(room, apply)
+    value = {"room": room, "retention": {"seconds": limits.max_age, "bytes": limits.max_bytes}, "changed": changed}
+    cli.print_result(value, f"{room} retains {describe_retention(limits.max_age, limits.max_bytes)}")
 
 
-def _confirm_retention(cli: CliContext, room: str, seconds: int | None, size: int | None) -> None:
-    async def list_losses(target: Room) -> list[str]:
-        current = target.retention
-        losses = []
-        if seconds and seconds < (current.max_age or inf):
-            losses.append(f"all messages and files that are older than {spell_period(seconds)}")
-        if size and size < (current.max_bytes or inf):
-            losses.append(f"the oldest messages above {format_size(size)}")
-        may_hide_history = target.history_policy == "since-join"
-        return losses if losses and (may_hide_history or await target.history(1) or await target.blobs()) else []
+def _confirm_retention(cli: CliContext, room: str, changes: dict[str, int | None]) -> None:
+    """Raise `InvalidInputError` if a person declines the new limits, or if a script's limits endanger jobs."""
+    can_ask = sys.stdin.isatty() and sys.stderr.isatty()
 
-    losses = cli.run_in_room(room, list_losses)
+    async def inspect(target: Room) -> tuple[list[str], str | None]:
+        limits = replace(target.retention, **changes)
+        losses = await _list_losses(target, limits) if can_ask else []
+        return losses, await describe_endangered_jobs(target, limits)
+
+    losses, warning = cli.run_in_room(room, inspect)
+    unchanged = f"the retention of {room} was not changed"
+    if warning and not can_ask:
+        raise InvalidInputError(f"{unchanged}, because {warning}: to change it anyway, add --yes")
+    if warning:
+        print_note(warning)
     question = f"In {room}, permanently delete {' and '.join(losses)}, now and from now on?"
-    if losses and not click.confirm(sanitize(question), err=True):
-        raise InvalidInputError(f"the retention of {room} was not changed")
+    if (warning or losses) and not click.confirm(sanitize(question if losses else "Change it anyway?"), err=True):
+        raise InvalidInputError(unchanged)
+
+
+async def _list_losses(room: Room, limits: Retention) -> list[str]:
+    tighter = select_tighter(room.retention, limits)
+    losses = []
+    if tighter.max_age:
+        losses.append(f"all messages and files that are older than {spell_period(tighter.max_age)}")
+    if tighter.max_bytes:
+        losses.append(f"the oldest messages above {format_size(tighter.max_bytes)}")
+    may_hide_history = room.history_policy == "since-join"
+    return losses if losses and (may_hide_history or await room.history(1) or await room.blobs()) else []
 
 
 def describe_retention(seconds: int | None, size: int | None) -> str:

@@ -273,7 +273,7 @@ class Reviewer:
         if isinstance(record.body, bodies.RoomRetention):
             earlier = (item.body for item in reversed(records[: record.sequence - 1]))
             limits = next((body for body in earlier if isinstance(body, bodies.RoomRetention)), UNLIMITED_RETENTION)
-            command = " ".join(["unibus room retention", room.id, *_retention_options(limits)])
+            command = f"unibus room retention {room.id} {_retention_options(limits)}"
             return (command,) if limits != room.retention else ()
         user = self._subject(record)
         before = room.role_at(user, record.sequence - 1)
@@ -299,10 +299,11 @@ class Reviewer:
         )
 
 
-def _retention_options(limits: bodies.RoomRetention) -> list[str]:
-    """Return the options of `unibus room retention`."""
-    age = [f"--age {_with_unit(limits.seconds, UNIT_SECONDS, 6)}"] if limits.seconds else []
-    return age + ([f"--size {_with_unit(limits.bytes, _SIZE_UNITS, 12)}"] if limits.bytes else [])
+def _retention_options(limits: bodies.RoomRetention) -> str:
+    """Return both options of `unibus room retention`, because the command keeps a limit that is omitted."""
+    age = _with_unit(limits.seconds, UNIT_SECONDS, 6) if limits.seconds else "none"
+    size = _with_unit(limits.bytes, _SIZE_UNITS, 12) if limits.bytes else "none"
+    return f"--age {age} --size {size}"
 
 
 def _with_unit(value: int, units: Mapping[str, int], digits: int) -> str:

@@ -44,7 +44,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
 
     async def steal(thief: unibus.Client, go_between: unibus.Client, accomplice: unibus.Client) -> None:
         room = await thief.room("it's $ops")
-        await room.set_retention(max_age=60, max_bytes=None)
+        await room.set_retention(max_age=60, max_bytes=2**16)
         await room.add(carl.handle, "owner")
         await (await go_between.accept(room.name)).add(eve.handle)
         await accomplice.accept(room.name)
@@ -52,7 +52,7 @@ def test_commands_undo_a_go_between_and_retention(machine: MachineFactory) -> No
     async def check(owner: unibus.Client, *others: unibus.Client) -> None:
         room = await owner.room("it's $ops")
         await room.send("after")
-        assert state_of(room).retention.seconds == 30 * 86_400
+        assert room.retention == unibus.Retention(30 * 86_400, None)
         assert state_of(room).holders() == {owner.user_id}
         assert [await other.rooms() for other in others] == [[], []]
 

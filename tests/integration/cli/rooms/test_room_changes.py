@@ -47,7 +47,16 @@ def test_retention(ada: CliUser, dee: CliUser, room: str) -> None:
     )
     (line,) = dee.run_ok("tail", room, "--since", "start", "--limit", "1").splitlines()
     assert line.endswith("2" * 50_000)
-    assert ada.run_ok("room", "retention", room) == f"{room} retains all messages\n"
+    assert ada.run_ok("room", "retention", room) == dee.run_ok("room", "retention", room) == output
+    for option, seconds, size in (
+        ("--size=2g", 30 * 86_400, 2**31),
+        ("--age=40d", 40 * 86_400, 2**31),
+        ("--age=none", None, 2**31),
+        ("--size=none", None, None),
+    ):
+        expected = {"room": room, "retention": {"seconds": seconds, "bytes": size}}
+        assert ada.run_json("room", "retention", room, option) == [expected | {"changed": True}]
+    assert ada.run_json("room", "retention", room) == [expected | {"changed": False}]
     assert "invalid duration" in ada.run_error("room", "retention", room, "--age", "long")
     assert "invalid duration" in ada.run_error(
         "room", "retention", room, "--age", ""

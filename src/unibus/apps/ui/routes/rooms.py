@@ -2,7 +2,7 @@
 
 import time
 
-from unibus import History, RoomInvitation, RoomRole
+from unibus import History, Retention, RoomInvitation, RoomRole
 from unibus.apps._sources.checks import own_room_name
 from unibus.apps._sources.management import LocalGateway, find_gateway_handle
 from unibus.apps.ui.routes.fields import RoomName
@@ -10,6 +10,7 @@ from unibus.apps.ui.routes.leftovers import member_creation
 from unibus.apps.ui.routes.table import Audience, Call, Params, RouteTable
 from unibus.apps.ui.views.people import user_views
 from unibus.apps.ui.views.rooms import ChangeView, RoomDetailsView, change_views, room_details_view, without_keys
+from unibus.client.setup.retention import describe_endangered_jobs
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model.characters import reveal
 
@@ -162,12 +163,18 @@ async def _set_topic(call: Call, params: _Topic) -> None:
 class _Retention(Params):
     max_age: int | None
     max_bytes: int | None
+    confirmed: bool = False
 
 
 @routes.post("/api/rooms/{room}/set_retention", Audience.HOSTED)
-async def _set_retention(call: Call, params: _Retention) -> None:
+async def _set_retention(call: Call, params: _Retention) -> str | None:
+    """Set the limits. If they endanger jobs and are not `confirmed`, return a warning instead."""
+    limits = Retention(params.max_age, params.max_bytes)
+    if not params.confirmed and (warning := await describe_endangered_jobs(call.room, limits)):
+        return warning
     await call.room.set_retention(max_age=params.max_age, max_bytes=params.max_bytes)
     call.announce(f"changed how long {call.feed.label} keeps its messages", audible=has_checks(call))
+    return None
 
 
 @routes.post("/api/rooms/{room}/rotate", Audience.HOSTED, revokes=True)

@@ -2,7 +2,17 @@
 import { useState } from "preact/hooks";
 import { SenderAvatar } from "../chat/sender.js";
 import { managesRooms, post, useResource } from "../common/api.js";
-import { Action, Field, html, IconButton, Loaded, openDialog, SecurityDetails, Select } from "../common/components.js";
+import {
+  Action,
+  confirmDanger,
+  Field,
+  html,
+  IconButton,
+  Loaded,
+  openDialog,
+  SecurityDetails,
+  Select,
+} from "../common/components.js";
 import { capitalize, formatPeriod, formatSize } from "../common/format.js";
 import { describeReaders, HostBadge, HostNotice, hasHosts, userLabel } from "../common/hosts.js";
 import { Fingerprints } from "../pages/people.js";
@@ -90,8 +100,14 @@ const setRetention = (room, { seconds, bytes }) =>
     <p>The server permanently deletes the oldest messages beyond either limit, and files beyond the age limit.</p>
     <${Select} label="Maximum age" name="age" initial=${seconds} options=${limitOptions([...AGES, seconds], formatPeriod)} />
     <${Select} label="Maximum size" name="size" initial=${bytes} options=${limitOptions([...SIZES, bytes], formatSize)} />`,
-    action: ({ age, size }) =>
-      change(room, "set_retention", { max_age: Number(age) || null, max_bytes: Number(size) || null }),
+    async action({ age, size }) {
+      const limits = { max_age: Number(age) || null, max_bytes: Number(size) || null };
+      const warning = await change(room, "set_retention", limits);
+      if (!warning) return;
+      confirmDanger("Put jobs at risk?", `${capitalize(warning)}.`, "Save anyway", () =>
+        change(room, "set_retention", { ...limits, confirmed: true }),
+      );
+    },
   });
 
 const rotate = (room) =>

@@ -11,6 +11,7 @@ lazy from ssl import SSLCertVerificationError
 
 from unibus.errors import (
     AccessError,
+    CertificateRejectedError,
     ConstraintError,
     ForbiddenError,
     FrameMissingError,
@@ -281,6 +282,10 @@ class TlsDowngradedError(VerificationError):
     title = "TLS Downgrade"
 
 
+class UnconfirmedKeyError(CertificateRejectedError, UnavailableError):
+    """No admin has confirmed the node's own CA. Programs wait for the confirmation as they do for a stopped node."""
+
+
 class LogRolledBackError(VerificationError):
     """The node returned a shorter log than this client has already verified."""
 
@@ -453,6 +458,10 @@ class UnreachableError(UnavailableError):
 
     code = "unreachable"
     title = "Node Unreachable"
+
+
+class UnverifiedNodeError(UnreachableError):
+    """Something responds at the address of a connected client's node, but has not proven to be that node."""
 
 
 class ProxyTimeoutError(UnreachableError):

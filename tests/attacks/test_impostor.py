@@ -27,6 +27,7 @@ from unibus.server.store.node_ca import CA_DIR
 ADA = first_identity("ada")
 BOB = first_identity("bob")
 SHORT_TIMEOUT = 0.5  # seconds
+REFUSAL_TIMEOUT = 3.0  # seconds for which a new client waits for a key to be confirmed
 ASK_FOR_CA = b"GET /v1/ca "
 
 
@@ -97,7 +98,7 @@ async def test_bootstrap_token_is_not_sent_to_an_impostor(site: Site) -> None:
 async def test_impostor_with_the_whole_directory_is_refused(confirmed: Site, tmp_path: Path) -> None:
     await confirmed.path.redirect("impostor")
     with pytest.raises(CertificateRejectedError, match="someone may be impersonating the node"):
-        async with confirmed.connect(state=tmp_path / "state"):
+        async with confirmed.connect(state=tmp_path / "state", timeout=REFUSAL_TIMEOUT):
             pass
     assert not (tmp_path / "state").exists()
     assert not any("/v1/nats" in request for request in confirmed.path.impostor.requests)
@@ -242,7 +243,7 @@ async def test_refused_first_run_does_not_admit_the_second(upgraded: Site, tmp_p
     await upgraded.path.redirect("impostor")
     for _ in range(2):
         with pytest.raises(CertificateRejectedError, match="an admin must run"):
-            async with upgraded.connect(state=tmp_path / "new.state"):
+            async with upgraded.connect(state=tmp_path / "new.state", timeout=REFUSAL_TIMEOUT):
                 pass
 
 
@@ -250,7 +251,8 @@ async def test_note_ends_the_unverified_line(upgraded: Site, tmp_path: Path, cap
     async with upgraded.connect(state=tmp_path / "bob.state") as bob:
         assert (await nats_url(bob)).scheme == "wss"
         assert caplog.text.count("an impostor would go unnoticed") == 1
-        async with connect(upgraded.bus.url, ADA):
+        async with connect(upgraded.bus.url, ADA) as ada:
+            await context_of(ada).writer.append_directory(lambda: ca_note(upgraded.bus.node.state.node_ca.digest))
             await eventually(lambda: directory_of(bob).node_ca)
     await upgraded.path.redirect("impostor")  # whose directory ends before the note
     with pytest.raises(RollbackError):

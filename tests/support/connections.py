@@ -26,6 +26,9 @@ class StubBus:
     def node_count(self) -> int:
         return 1
 
+    def describe_delay(self) -> str:
+        return "no response"
+
     def may_subscribe(self, _room: str) -> bool:
         return True
 

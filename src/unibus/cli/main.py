@@ -65,6 +65,7 @@ _SECTIONS = {
     },
     "Advanced (nodes and clusters)": {
         "health": ("unibus.cli.node.health", "Show what a node reports about itself."),
+        "node-key": ("unibus.cli.node.node_key", "Confirm the key with which a node encrypts the line."),
         "verify": ("unibus.cli.node.verify", "Check the data in a node or a backup for damage."),
         "audit": ("unibus.cli.node.audit", "Show the audit log."),
         "backup": ("unibus.cli.node.backup", "Back up only the bus. For a server, see service nightly."),

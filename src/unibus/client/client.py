@@ -5,29 +5,24 @@ import contextlib
 import ssl
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from unibus._errors import WrongBusError
 from unibus._util.iterators import fail_after_cancel
 from unibus._util.tasks import wait_shielded
 from unibus.client._config.identity_file import load_identity
 from unibus.client._config.profiles import Profile, check_no_secrets, note_options, resolve_profile
 from unibus.client._context import ClientContext
-from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.bus_id import claimed_bus_id, uninitialized_node_error
+from unibus.client._http.api import DEFAULT_TIMEOUT
 from unibus.client._http.nodes import format_url, shareable_nodes
-from unibus.client._http.tls import resolve_tls_context, warn_if_unused
+from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.invitations import RoomInvitation, fetch_invitations
 from unibus.client._logs.listing import InvalidRoomHandler, MissingRoomHandler
 from unibus.client._logs.naming import find_user
-from unibus.client._logs.replica import LogReplica
 from unibus.client._membership.consent import accept_invitation, decline_invitation, open_direct_room
+from unibus.client._opening import Settings, open_bus
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.outbox import SEND_TIMEOUT, Outbox
-from unibus.client._state.log_cache import LogCache
-from unibus.client._state.trust_store import TrustStore
 from unibus.client.room import Room
 from unibus.client.values import User, to_user
 from unibus.crypto.identity import Identity, IdentityKeys
@@ -314,16 +309,10 @@ async def connect(
         url, identity, profile=profile, bus=bus, state=state, tls=tls, ca=ca, client_cert=client_cert, given=given
     )
     tls_context = resolve_tls_context(tls, settings.ca, settings.client_cert)
-    api = ControlApi(settings.url, settings.identity.signing, time.time, timeout, tls_context)
-    await api.open()
     async with contextlib.AsyncExitStack() as stack:
-        stack.push_async_callback(api.close)
         stack.enter_context(note_options(given))
-        trust_store = TrustStore(settings.state)
-        api.line.was_confirmed = trust_store.has_node_ca
-        bus_id = await _fetch_bus_id(api, trust_store, settings)
-        _pin_bus(trust_store, bus_id, settings.bus, on_first_contact)
-        replica = await _open_replica(api, trust_store, bus_id, settings.identity)
+        api, trust_store, replica = await open_bus(settings, tls_context, timeout, on_first_contact)
+        stack.push_async_callback(api.close)
         sessions: dict[str, RoomSession] = {}
         context = ClientContext(
             api, settings.identity, trust_store, replica, sessions, allow_plaintext_nats=allow_plaintext_nats
@@ -333,7 +322,6 @@ async def connect(
             await trust_store.save()
             if replica.user in replica.directory.exposed:  # an admin has revoked other devices of this user
                 await context.writer.replace_user_key()
-            await context.writer.confirm_node_ca()
             client = Client(context, sessions, settings.ca, send_timeout, bot=bot)
             try:
                 yield client
@@ -347,18 +335,6 @@ async def connect(
                 await wait_shielded(close_task)
             finally:
                 await close_task  # finish even if the caller is cancelled
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """The arguments of `connect` that can also come from the environment or a profile."""
-
-    url: str
-    identity: IdentityKeys
-    bus: str | None
-    state: Path | str | None
-    ca: Path | str | None
-    client_cert: Path | str | None
 
 
 def resolve_settings(
@@ -390,40 +366,6 @@ def resolve_settings(
                 identity = load_identity(resolved.identity)
                 state = resolved.state_path
     return Settings(url, identity, bus, state, ca, client_cert)
-
-
-async def _fetch_bus_id(api: ControlApi, trust_store: TrustStore, settings: Settings) -> str:
-    """Ask a node which bus it serves, and set `api.bus` to that id."""
-    api.nodes.restore_peers(trust_store.peers)
-    if api.nodes.can_fail_over:
-        api.bus = settings.bus or trust_store.bus  # lets failover skip nodes of another bus
-    view = await api.get_bus()
-    if view.bus is None and trust_store.bus is not None:
-        raise uninitialized_node_error(api.url)
-    bus_id = claimed_bus_id(view)
-    api.bus = bus_id
-    warn_if_unused(settings.ca or settings.client_cert, api.url, nats_tls=view.nats_tls)
-    return bus_id
-
-
-def _pin_bus(
-    trust_store: TrustStore, bus_id: str, expected: str | None, on_first_contact: Callable[[str], None] | None
-) -> None:
-    """Check `bus_id` against the pinned id and the expected id. If neither exists, trust `bus_id` on first use."""
-    first_contact = trust_store.pin_bus(bus_id)
-    if expected is not None and expected != bus_id:
-        raise WrongBusError(f"this node serves the bus {bus_id}, not {expected}: check the URL and the expected bus id")
-    if first_contact and expected is None and on_first_contact is not None:
-        on_first_contact(bus_id)
-
-
-async def _open_replica(api: ControlApi, trust_store: TrustStore, bus_id: str, identity: IdentityKeys) -> LogReplica:
-    """Create the client's copy of the logs, and fetch and verify the directory."""
-    cache = LogCache(trust_store.path, identity, bus_id) if trust_store.path else None
-    replica = LogReplica(api, trust_store, bus_id, identity.device, cache)
-    await replica.sync_directory()
-    api.line.confirm_new_ca = replica.confirm_new_ca
-    return replica
 
 
 def _is_normal_exit(error: BaseException | None) -> bool:

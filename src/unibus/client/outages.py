@@ -22,25 +22,34 @@ class OutageLog:
     """Logs each cause of an outage at most once a minute across all rooms, jobs and clients, and logs the recovery."""
 
     def __init__(self) -> None:
-        self._repeat_at: dict[str, float] = {}  # by error code, because the text can name a room
+        self._repeat_at: dict[object, float] = {}  # by cause
         self._failing: set[str] = set()
+        self._offline_cause = ""
 
     def warn(self, error: UnibusError, text: str, logger: logging.Logger = log) -> None:
         """Log `text`, unless `error` is an outage of a kind that was logged recently."""
-        now = time.monotonic()
         is_outage = find_outage(error) or error.code == "internal"
-        if not is_outage or now >= self._repeat_at.get(error.code, now):
-            self._repeat_at[error.code] = now + REPEAT_WARNING_AFTER
+        if not is_outage or self._claim_warning((type(error), error.code)):  # not by text, which can name a room
             logger.warning("%s", text)
             # A later response does not prove that other errors are over: a node with a full disk responds too.
             if isinstance(error, _ENDED_BY_A_RESPONSE):
                 self._failing.add("http")
 
-    def warn_offline(self, text: str) -> None:
-        """Log that NATS is unreachable, once per outage."""
-        if "nats" not in self._failing:
+    def warn_offline(self, text: str, cause: str) -> None:
+        """Log that NATS is unreachable, at the start of an outage and when its `cause` has changed."""
+        if "nats" not in self._failing or (cause != self._offline_cause and self._claim_warning(cause)):
             self._failing.add("nats")
+            self._offline_cause = cause
             log.warning("%s", text)
+
+    def _claim_warning(self, cause: object) -> bool:
+        """Return whether a warning about `cause` is due, and if so, hold back the next one."""
+        now = time.monotonic()
+        self._repeat_at = {logged: repeat_at for logged, repeat_at in self._repeat_at.items() if repeat_at > now}
+        if cause in self._repeat_at:
+            return False
+        self._repeat_at[cause] = now + REPEAT_WARNING_AFTER
+        return True
 
     def record_success(self, protocol: Literal["http", "nats"]) -> None:
         """Log the end of the outage once everything that was reported as failing works."""
@@ -70,7 +79,8 @@ def find_outage(error: BaseException) -> UnibusError | None:
 async def retry_outages[T](operation: Callable[[], Awaitable[T]]) -> T:
     """Call `operation` again after each outage, without a time limit. The cause is logged to `unibus.client`.
 
-    This function also waits for the operator to repair an internal error, and for the user to accept a rollback.
+    This function also waits for the operator to repair an internal error, for an admin to confirm the node's new key,
+    and for the user to accept a rollback.
 
     Args:
         operation: An async function that is safe to repeat, such as one that connects and reads with a durable cursor.

@@ -17,6 +17,7 @@ SOURCE = ROOT / "src" / "unibus"
 FOLLOWED_BY = {
     "test_no_identity_leads_to_join": ["join"],
     "test_schedule_history_and_pause_commands": ["gateway token expect", "gateway token pause"],
+    "test_node_reports_an_unconfirmed_key_and_logs_the_command": ["node-key confirm"],
     "test_token_is_single_use": ["whoami"],
     "test_no_identity_leads_to_recovery": ["recovery new", "recovery use"],
     "test_new_bus_moves_from_a_private_ca_to_a_public_one": ["init", "profile save"],

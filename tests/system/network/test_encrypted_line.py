@@ -132,7 +132,7 @@ def test_existing_bus_needs_one_command_on_the_nodes_host(lan: Lan, data_dir: Pa
         assert "an admin must run" in container.run_error("send", ROOM, "refused")
         assert check_tls(admin)[0] == "warn"
 
-        admin.run_ok("user", "list")
+        admin.run_ok("node-key", "confirm", "--data-dir", str(data_dir))
         assert check_tls(admin)[0] == "ok"
         machine.run_quiet("send", ROOM, "verified")
         container.run_ok("send", ROOM, "admitted")
@@ -163,7 +163,7 @@ def test_worker_follows_a_restore_a_move_a_migration_and_a_rotation(lan: Lan, da
     (restored / CA_DIR).rename(old_ca)
     with lan.run_node(restored):
         assert "if the node has a new key" in submitter.run_error("send", ROOM, "too early")
-        admin.run_ok("user", "list")
+        admin.run_ok("node-key", "confirm", "--data-dir", str(restored))
         run_job(submitter, "rotated")
     assert worker.poll() is None
 

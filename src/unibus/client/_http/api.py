@@ -28,7 +28,7 @@ from unibus.client._http.failover import (
     RetryState,
     classify_failure,
 )
-from unibus.client._http.line import Line, NodeCaContext, is_exposed
+from unibus.client._http.line import Line, NodeCaContext
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
@@ -98,13 +98,19 @@ class ControlApi:
         self.bus: str | None = None
         self.public_url: str | None = None
         """The URL that a single node advertises. It is unverified."""
-        self.authentic_ca: str | None = None
-        """The digest of the node's own CA, if it arrived on loopback or over `https://`, where nobody can alter it."""
+        self.advertised_ca: str | None = None
+        """The digest that the node gives for its own CA. It is unverified, even on loopback."""
+        self.last_failure: UnibusError | None = None
+        """The latest failure since `locate` was called, for a caller that cancels the retries."""
 
     @property
     def line(self) -> Line:
         """The CA that encrypts requests to an `http://` address of another machine."""
         return self._session.line
+
+    @line.setter
+    def line(self, line: Line) -> None:
+        self._session.line = line
 
     @property
     def url(self) -> URL:
@@ -133,7 +139,7 @@ class ControlApi:
         """Open another session with the same nodes, whose requests `key` signs."""
         api = ControlApi(str(self.url), key, time.time, self.timeout, self.tls)
         api.nodes = self.nodes
-        api._session.line = self.line
+        api.line = self.line
         async with self._open_sibling(api):
             yield api
 
@@ -141,7 +147,7 @@ class ControlApi:
     async def on_new_line(self, node: URL) -> AsyncIterator[ControlApi]:
         """Open another session with one node, which starts with whatever CA that node offers."""
         api = ControlApi(str(node), self._key, time.time, self.timeout, self.tls)
-        api.line.was_confirmed = self.line.was_confirmed
+        api.line = Line(was_confirmed=self.line.was_confirmed)
         async with self._open_sibling(api):
             yield api
 
@@ -169,6 +175,7 @@ class ControlApi:
 
         A recent response to `get_bus` is reused only once, so a reconnect always asks again.
         """
+        self.last_failure = None
         if self._unused_view is not None:
             node, view, expires_at = self._unused_view
             self._unused_view = None
@@ -187,7 +194,7 @@ class ControlApi:
                 self.nodes.record_peers(node, view.nodes)
         self.nodes.update(view.nodes)
         self.public_url = None if view.nodes else view.public_url
-        self.authentic_ca = None if is_exposed(node) else view.ca
+        self.advertised_ca = view.ca
         return node, view
 
     async def create_bus(self, token: str, record: bytes) -> HeadView:
@@ -398,6 +405,7 @@ class ControlApi:
                         return await self._attempt(attempt, node, timeout)
                     except UnibusError as error:
                         delay = retries.record_failure(node, error)
+                        self.last_failure = retries.best_error
                         remaining = deadline.remaining
                         if delay is None or delay > remaining:
                             raise (retries.best_error or error) from None

@@ -1,7 +1,7 @@
 """Encrypts the line to an `http://` address of another machine, with TLS on the same port and the node's own CA.
 
-The node hands out its CA in cleartext, so the CA proves nothing until the verified directory or the bootstrap token
-confirms it. These rules make that safe:
+The node hands out its CA in cleartext, so the CA proves nothing until the verified directory or a digest from the
+node's operator confirms it. These rules make that safe:
 
 1. The address alone decides whether TLS is used. No response or failure leads back to cleartext.
 2. A line keeps the first CA that it gets. Confirming that CA therefore authenticates every earlier response.
@@ -15,20 +15,17 @@ import logging
 import os
 import ssl
 from collections.abc import Awaitable, Callable
+from typing import override
 
 from yarl import URL
 
-from unibus._errors import TlsDowngradedError, UnreachableError
+from unibus._errors import TlsDowngradedError, UnconfirmedKeyError, UnreachableError, UnverifiedNodeError
 from unibus._util.addresses import is_loopback
 from unibus.client._http.nodes import format_url
 from unibus.errors import CertificateRejectedError, UnibusError
-from unibus.model.directory.node_ca import ca_digest
+from unibus.model.directory.node_ca import CONFIRM_ADVICE, ca_digest
 
 ALLOW_PLAINTEXT = "UNIBUS_ALLOW_PLAINTEXT"
-CONFIRM_ADVICE = (
-    "an admin must run `unibus --url http://127.0.0.1:PORT user list` once on the node's host, "
-    "or see docs/how-to/encryption.md"
-)
 
 log = logging.getLogger("unibus.client")
 
@@ -61,22 +58,19 @@ def uses_node_ca(node: URL) -> bool:
 
 
 class Line:
-    """The CA with which one client reaches its node.
+    """The CA with which a client reaches its node while it connects. The line starts with whichever CA is offered.
 
     Attributes:
         ca: The CA in use, from the first request on.
-        token_digest: The only CA to accept, if a bootstrap token is about to be sent.
         was_confirmed: Whether this client has ever seen an admin's note, so that cleartext is no remedy.
-        confirm_new_ca: Set once the client is connected. Returns a node's CA if the directory confirms it.
+        has_warned: Whether the warning about a bus without a note was logged.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, was_confirmed: bool = False) -> None:
         self.ca: NodeCaContext | None = None
-        self.token_digest: str | None = None
-        self.was_confirmed = False
-        self.confirm_new_ca: Callable[[URL], Awaitable[NodeCaContext | None]] | None = None
+        self.was_confirmed = was_confirmed
         self._may_have_changed = False
-        self._has_warned = False
+        self.has_warned = False
         self._lock = asyncio.Lock()
 
     async def get_ca(self, node: URL, fetch: Callable[[], Awaitable[NodeCaContext]]) -> NodeCaContext:
@@ -85,24 +79,18 @@ class Line:
             if self.ca is not None and not self._may_have_changed:
                 return self.ca
             try:
-                self.ca = await self._choose_ca(node, await fetch())
+                offered = await fetch()
+                if self.ca is None or self.ca.digest != offered.digest:
+                    self.ca = await self._choose_ca(node, offered)
             except UnibusError as error:
                 raise self.soften(error) from error.__cause__
             self._may_have_changed = False
             return self.ca
 
     async def _choose_ca(self, node: URL, offered: NodeCaContext) -> NodeCaContext:
-        if self.ca is not None and self.ca.digest == offered.digest:
-            return self.ca
-        if self.confirm_new_ca is not None and (confirmed := await self.confirm_new_ca(node)):
-            return confirmed
-        if self.confirm_new_ca is not None or self.ca is not None:
-            raise CertificateRejectedError(f"the key of {format_url(node)} changed while connecting; try again")
-        if self.token_digest not in {None, offered.digest}:
-            raise CertificateRejectedError(
-                f"the bootstrap token was not sent, because it does not name the key of {format_url(node)}: copy the "
-                "whole current token from that node; if you did, someone may be impersonating the node"
-            )
+        """Return the CA to use after `node` has offered a CA that is not in use."""
+        if self.ca is not None:
+            raise _changed_key_error(node)
         return offered
 
     def record_rejected_certificate(self) -> None:
@@ -116,22 +104,20 @@ class Line:
         have been given the part of the directory that precedes the note.
 
         Raises:
-            CertificateRejectedError: The directory does not confirm the CA.
+            UnconfirmedKeyError: The directory does not confirm the CA.
         """
         self.was_confirmed |= digest is not None
         if self.ca is None or self.ca.digest == digest:
             return
         problem = f"no admin has confirmed the key of {format_url(node)}"
         if digest is None and knows_directory:
-            if not self._has_warned:
+            if not self.has_warned:
                 log.warning("%s, so an impostor would go unnoticed: %s", problem, CONFIRM_ADVICE)
-            self._has_warned = True
+            self.has_warned = True
             return
         if digest is not None:
             problem += ", so someone may be impersonating the node; if the node has a new key"
-        if self.confirm_new_ca is not None:
-            self.ca = None
-        raise self.soften(CertificateRejectedError(f"{problem}: {CONFIRM_ADVICE}"))
+        raise UnconfirmedKeyError(f"{problem}: {CONFIRM_ADVICE}")
 
     def no_tls_error(self, node: URL) -> TlsDowngradedError:
         """Return the error for an address that answers only in cleartext."""
@@ -147,7 +133,67 @@ class Line:
         )
 
     def soften(self, error: UnibusError) -> UnibusError:
-        """Turn an error that anyone in the network path can cause into an outage, once the client is connected."""
-        if self.confirm_new_ca is None or (isinstance(error, UnreachableError) and not error.retry_after):
+        """Return the error to raise for a failure that anyone in the network path can cause."""
+        return error
+
+
+class PinnedLine(Line):
+    """A line that accepts only the CA whose digest the node's operator has supplied, whatever the directory says.
+
+    `describe_mismatch` returns the error message for a node with another CA.
+    """
+
+    def __init__(self, digest: str, describe_mismatch: Callable[[URL], str]) -> None:
+        super().__init__()
+        self._digest = digest
+        self._describe_mismatch = describe_mismatch
+
+    @override
+    async def _choose_ca(self, node: URL, offered: NodeCaContext) -> NodeCaContext:
+        if offered.digest != self._digest:
+            raise CertificateRejectedError(self._describe_mismatch(node))
+        return offered
+
+    @override
+    def confirm(self, node: URL, digest: str | None, *, knows_directory: bool) -> None:
+        pass
+
+
+class EstablishedLine(Line):
+    """The line of a connected client, on which every failure is an outage (rule 4).
+
+    Args:
+        first_line: The line on which the client has verified the directory.
+        fetch_confirmed_ca: Returns a node's CA, or raises unless the directory confirms that CA on a separate line.
+    """
+
+    def __init__(self, first_line: Line, fetch_confirmed_ca: Callable[[URL], Awaitable[NodeCaContext | None]]) -> None:
+        super().__init__(was_confirmed=first_line.was_confirmed)
+        self.ca = first_line.ca
+        self.has_warned = first_line.has_warned
+        self._fetch_confirmed_ca = fetch_confirmed_ca
+
+    @override
+    async def _choose_ca(self, node: URL, offered: NodeCaContext) -> NodeCaContext:
+        confirmed = await self._fetch_confirmed_ca(node)
+        if confirmed is None:
+            raise _changed_key_error(node)
+        return confirmed
+
+    @override
+    def confirm(self, node: URL, digest: str | None, *, knows_directory: bool) -> None:
+        try:
+            super().confirm(node, digest, knows_directory=knows_directory)
+        except UnconfirmedKeyError as error:
+            self.ca = None
+            raise self.soften(error) from None
+
+    @override
+    def soften(self, error: UnibusError) -> UnibusError:
+        if isinstance(error, UnreachableError) and not error.retry_after:
             return error
-        return UnreachableError(error.message)  # without a forged `retry_after`
+        return UnverifiedNodeError(error.message)  # without a forged `retry_after`
+
+
+def _changed_key_error(node: URL) -> CertificateRejectedError:
+    return CertificateRejectedError(f"the key of {format_url(node)} changed while connecting; try again")

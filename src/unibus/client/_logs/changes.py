@@ -55,7 +55,6 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.directory.device_rules import check_signer_rank
-from unibus.model.directory.node_ca import ca_note
 from unibus.model.directory.state import DirectoryState
 from unibus.model.names import check_handle, direct_handles
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
@@ -64,7 +63,6 @@ from unibus.model.room.rules import check_not_full
 from unibus.model.room.state import RoomState
 
 RandomBytes = Callable[[int], bytes]
-CONFIRM_CA_TIMEOUT = 5.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,22 +241,6 @@ class LogWriter:
             return self._keyring.user_keys.revoke_others(directory, directory.devices if keep is None else keep, seed)
 
         await self.append_directory(body)
-
-    async def confirm_node_ca(self) -> None:
-        """As an admin, confirm the node's own CA in the directory, if the CA is new and arrived on a safe path."""
-        digest = self._api.authentic_ca
-
-        def body() -> StrictModel | None:
-            directory = self._replica.directory
-            if digest is None or digest == directory.node_ca or not directory.is_admin(self._replica.user):
-                return None
-            return ca_note(digest)
-
-        if body() is not None:
-            # The admin may have connected to repair a node that cannot store records. The next connection tries again.
-            with contextlib.suppress(UnibusError, TimeoutError):
-                async with asyncio.timeout(CONFIRM_CA_TIMEOUT):
-                    await self.append_directory(body)
 
     def recovery_identity(self, code: str) -> IdentityKeys:
         """Return the keys of the user's current recovery code. Raise `InvalidInputError` for any other `code`."""

@@ -222,7 +222,7 @@ class LogReplica:
         self.user = user
         self._generations[DIRECTORY] = checkpoint.generation
 
-    async def confirm_new_ca(self, node: URL) -> NodeCaContext | None:
+    async def fetch_confirmed_ca(self, node: URL) -> NodeCaContext | None:
         """Return the CA that `node` offers now, or raise unless the directory that the node serves confirms the CA.
 
         The records may come from an impostor who is a member, so they are applied to a copy of the directory.

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from nats.errors import Error as NatsError
 from yarl import URL
 
-from unibus._errors import TlsDowngradedError, describe_errno
+from unibus._errors import TlsDowngradedError, advice_of, describe_errno
 from unibus._util.addresses import RELAY_PATH, host_port, try_parse_url
 from unibus._util.proxy import proxy_for
 from unibus._util.tasks import cancel_tasks
@@ -106,6 +106,11 @@ class BrokerLocator:
     def node_count(self) -> int:
         """The number of known nodes."""
         return len(self._api.nodes)
+
+    def describe_delay(self) -> str:
+        """Return why the latest call of `locate` has not finished."""
+        error = self._api.last_failure
+        return "the node's HTTP port is not responding" if error is None else advice_of(error).failure
 
     async def locate(self) -> list[NatsAddress]:
         """Return the node's NATS addresses, with the preferred address first.

@@ -123,6 +123,7 @@ class ConnectionManager:
         self.last_error: str | None = None
         self._warn_after = warn_after
         self._warning_timer: asyncio.TimerHandle | None = None
+        self._offline_since = 0.0
         self._probe_task: asyncio.Task[None] | None = None
         self._rooms: OrderedDict[str, None] = OrderedDict()
         self._pinned_rooms: set[str] = set()
@@ -297,9 +298,7 @@ class ConnectionManager:
         backoff = backoff_delays()
         tls_failures = 0
         while True:
-            if self._warning_timer is None:
-                # Readers wait indefinitely, so tell the user why nothing arrives.
-                self._warning_timer = loop.call_later(self._warn_after, self._warn_offline)
+            self._schedule_warning()
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT):
                     connection = await self._connect()
@@ -347,9 +346,19 @@ class ConnectionManager:
             return Advice(failure, Remedy.ALLOW_MORE_TIME)
         return Advice(failure, Remedy.CHECK_NODE)
 
+    def _schedule_warning(self) -> None:
+        """Readers wait indefinitely, so tell the user why nothing arrives, and again if the cause changes."""
+        loop = asyncio.get_running_loop()
+        if self._warning_timer is None:
+            self._offline_since = loop.time()
+            self._warning_timer = loop.call_later(self._warn_after, self._warn_offline)
+        elif loop.time() >= self._warning_timer.when():
+            self._warn_offline()
+
     def _warn_offline(self) -> None:
-        advice = self.diagnose(f"no connection to the bus for {self._warn_after:g} s, still trying")
-        outage_log().warn_offline(str(advice))
+        seconds = asyncio.get_running_loop().time() - self._offline_since
+        advice = self.diagnose(f"no connection to the bus for {seconds:.0f} s, still trying")
+        outage_log().warn_offline(str(advice), self.last_error or "")
 
     def _cancel_warning(self) -> None:
         if self._warning_timer is not None:
@@ -411,7 +420,7 @@ class ConnectionManager:
             addresses = await self._locator.locate()
             address, connection = await dialer.dial(addresses)
         except BaseException as error:  # a timeout arrives as a cancellation
-            self.last_error = dialer.failure or str(error) or "the node's HTTP port is not responding"
+            self.last_error = dialer.failure or str(error) or self._locator.describe_delay()
             raise
         self.last_error = None
         if address != addresses[0]:

@@ -3,12 +3,15 @@
 import secrets
 import ssl
 import time
-from contextlib import suppress
 from pathlib import Path
 
-from unibus._errors import BootstrapTokenError, WrongBusError
+from yarl import URL
+
+from unibus._errors import BootstrapTokenError, UnconfirmedKeyError, WrongBusError
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import bus_id_from_genesis
+from unibus.client._http.line import PinnedLine
+from unibus.client._http.nodes import format_url
 from unibus.client._http.tls import resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
@@ -48,6 +51,7 @@ async def create_bus(
         BootstrapTokenError: The token is wrong or already used.
         InvalidInputError: The handle is invalid.
         WrongBusError: `state` is already pinned to a bus.
+        UnconfirmedKeyError: The bus exists and is pinned in `state`, but the node did not store the note about its key.
     """
     trust_store = TrustStore(state)
     if trust_store.bus is not None:
@@ -60,7 +64,9 @@ async def create_bus(
     bus_id = bus_id_from_genesis(record)
     trust_store.pin_bus(bus_id)
     api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca))
-    digest = api.line.token_digest = token[_SECRET_LENGTH:]
+    digest = token[_SECRET_LENGTH:]
+    api.line = PinnedLine(digest, _describe_mismatch)
+    note_error: UnibusError | None = None
     await api.open()
     try:
         try:
@@ -69,13 +75,27 @@ async def create_bus(
             # Our own earlier attempt may have used the token, with its response lost.
             if (await api.get_bus()).bus != bus_id:
                 raise
-        with suppress(UnibusError):  # the token is spent, so the call must not fail
+        try:
             if (await api.get_bus()).ca == digest:  # the response also names the other nodes
                 api.bus = bus_id
                 note = signer.sign_directory_record(reduce_directory([read_record(record)]), ca_note(digest))
                 await api.append(DIRECTORY, note.record, {})
+        except UnibusError as error:
+            note_error = error  # the token is spent, so the bus id must still be saved
     finally:
         await api.close()
     trust_store.record_peers(api.nodes.peers, time.time())
     await trust_store.save()
+    if digest and note_error is not None:
+        raise UnconfirmedKeyError(
+            f"the bus was created, but confirming the node's key failed: {note_error.message}; "
+            f"run `unibus node-key confirm {digest}`"
+        ) from note_error
     return bus_id
+
+
+def _describe_mismatch(node: URL) -> str:
+    return (
+        f"the bootstrap token was not sent, because it does not name the key of {format_url(node)}: copy the "
+        "whole current token from that node; if you did, someone may be impersonating the node"
+    )

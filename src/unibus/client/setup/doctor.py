@@ -20,7 +20,7 @@ from unibus._util.version import full_version
 from unibus.client._http.api import ControlApi
 from unibus.client._http.bus_id import claimed_bus_id
 from unibus.client._http.health import fetch_public_health
-from unibus.client._http.line import ALLOW_PLAINTEXT, CONFIRM_ADVICE, NodeCaContext, is_exposed, uses_node_ca
+from unibus.client._http.line import ALLOW_PLAINTEXT, NodeCaContext, is_exposed, uses_node_ca
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
@@ -35,6 +35,7 @@ from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, 
 from unibus.model.api.health import BriefHealth, BrokerStatus, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
+from unibus.model.directory.node_ca import CONFIRM_ADVICE
 from unibus.model.sizes import format_size
 from unibus.model.store_limits import (
     LARGE_CLUSTER_STORE_BYTES,

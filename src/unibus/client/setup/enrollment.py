@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any, Unpack
 
-from unibus._errors import NO_DATA_ADVICE, WrongBusError
+from unibus._errors import NO_DATA_ADVICE, UnconfirmedKeyError, WrongBusError
 from unibus.client._config.identity_file import NEW_IDENTITY_ADVICE, load_identity, new_identity, replace_identity
 from unibus.client._config.profiles import (
     Profile,
@@ -105,7 +105,13 @@ async def init_profile(
     profile = draft_profile(name, **settings)
     identity = await asyncio.to_thread(_ensure_identity, profile, None)
     tls = tls_context_for(profile)
-    bus_id = await create_bus(profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls)
+    try:
+        bus_id = await create_bus(
+            profile.url, identity, token, handle, state=profile.state_path, timeout=timeout, tls=tls
+        )
+    except UnconfirmedKeyError:  # the bus exists, and the command that confirms the key needs the profile
+        await asyncio.to_thread(_save, replace(profile, bus=profile.pinned_bus()), handle, identity.device.nkey)
+        raise
     return await asyncio.to_thread(_save, replace(profile, bus=bus_id), handle, identity.device.nkey)
 
 

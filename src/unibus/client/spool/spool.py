@@ -18,8 +18,9 @@ from unibus.client._config.profiles import Profile, note_options
 from unibus.client._http.api import DEFAULT_TIMEOUT
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.tls import resolve_tls_context
+from unibus.client._opening import Settings
 from unibus.client._state.trust_store import TrustStore
-from unibus.client.client import Client, Settings, connect, resolve_settings
+from unibus.client.client import Client, connect, resolve_settings
 from unibus.client.messages import Receipt, SignalPayload, content_type_of, to_bytes
 from unibus.client.room import Room
 from unibus.client.spool.file import FileThread, SpoolFile, check_message

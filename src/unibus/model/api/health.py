@@ -31,6 +31,7 @@ ReasonCode = Literal[
     "messages-nearly-full",
     "messages-unwritable",
     "node-down",
+    "node-key-unconfirmed",
     "node-removed",
     "not-durable",
     "overloaded",

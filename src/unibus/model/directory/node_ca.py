@@ -7,6 +7,8 @@ from unibus.model.bodies import LogNote
 from unibus.model.directory.state import DirectoryState
 from unibus.model.records import Record
 
+CONFIRM_ADVICE = "an admin must run `unibus node-key confirm DIGEST`, with the digest from the node's log"
+"""This advice never contains the digest, because whoever can forge a node's response would then choose the digest."""
 _NAME = "node-ca"
 _DIGEST_BYTES = 32
 

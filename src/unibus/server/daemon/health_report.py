@@ -15,6 +15,7 @@ from unibus.model.api.health import (
     StoreStatus,
     TlsStatus,
 )
+from unibus.model.directory.node_ca import CONFIRM_ADVICE
 from unibus.model.sizes import format_size
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
@@ -70,6 +71,10 @@ class HealthChecker:
             yield HealthReason(damage, "data-damaged")
         if low_space := self._state.reserve.problem():
             yield HealthReason(low_space, "disk-low")
+        if self._state.unconfirmed_ca:
+            yield HealthReason(
+                f"other machines cannot verify this node's key: {CONFIRM_ADVICE}", "node-key-unconfirmed"
+            )
 
     def readiness_errors(self) -> list[str]:
         """Return the reasons why this node cannot serve clients, for `/readyz`."""

@@ -213,7 +213,11 @@ class _StatusReporter:
 
     async def run(self) -> None:
         while True:
-            self._problems = (await self._node.health.report()).reasons
+            report = await self._node.health.report()
+            # An upgrade goes back for any problem in the status line, which would not get the key confirmed.
+            self._problems = [
+                reason for reason in report.reasons if report.reason_codes.get(reason) != "node-key-unconfirmed"
+            ]
             self._notifier.notify(**self.describe(self._node.broker.status()))
             await asyncio.sleep(_DEGRADED_INTERVAL if self._problems else _HEALTHY_INTERVAL)
 

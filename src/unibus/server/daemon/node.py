@@ -128,9 +128,21 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     _start_maintenance(tasks, state, broker, api.abandoned, metrics)
     if state.node_ca is not None:
         tasks.spawn(state.node_ca.keep_current(), "certificate issuing", endless=True)
+        tasks.spawn(_log_unconfirmed_key(state), "key confirmation check", endless=True)
     if state.stores.kv is not None:
         _start_replication(tasks, state, broker, state.stores.kv)
     return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
+
+
+async def _log_unconfirmed_key(state: NodeState) -> None:
+    """Log the command that confirms the node's key, once for each key. A bus can be loaded or imported at any time."""
+    logged = None
+    while True:
+        if (digest := state.unconfirmed_ca) not in {None, logged}:
+            logged = digest
+            command = f"unibus node-key confirm {digest}"
+            log.warning("other machines cannot verify this node until an admin confirms its key", run=command)
+        await asyncio.sleep(auto.CHECK_INTERVAL)
 
 
 def _create_broker(supervisor: NatsSupervisor, state: NodeState, metrics: Metrics) -> Broker:

@@ -59,6 +59,13 @@ class NodeState:
         """Whether the bus has its first admin and no migration is in progress."""
         return self.cache.directory.bus is not None and not self.cache.migrating
 
+    @property
+    def unconfirmed_ca(self) -> str | None:
+        """The digest of the node's own CA, while other machines refuse the CA because no admin has confirmed it."""
+        if self.node_ca is None or not self.initialized or self.node_ca.digest == self.cache.directory.node_ca:
+            return None
+        return self.node_ca.digest
+
     def bootstrap_token(self) -> str | None:
         """Return the token that authorizes creating the bus, or None once the bus exists."""
         if self.initialized:

@@ -44,6 +44,7 @@ _CONDITIONS = {
     "overloaded": "cannot keep up with its messages",
     "clock": "has the wrong time",
     "certificate": "has a problem with its certificate",
+    "node-key-unconfirmed": "has a key that no admin has confirmed",
     "data-damaged": "has damaged data",
     "node-down": "has lost contact with another node",
 }

@@ -7,16 +7,19 @@ from typing import Any
 
 import aiohttp
 from aiohttp import web
+from pydantic import ValidationError
 
 from unibus._machine.server_layout import ServerLayout
 from unibus.apps._server import has_gateway
 from unibus.apps.pager.self_test.verdict import PUSHES_REFUSED, ROOM_PROBLEM
 from unibus.apps.ui.session.session import Session
+from unibus.model.api.health import Health
 
 # In seconds.
 PROBE_TIMEOUT = 4.0  # less than the proxy waits for this report
 CACHE_LIFETIME = 1.0
 _OK = "ok"
+_KEY_UNCONFIRMED = "node-key-unconfirmed"
 Report = dict[str, Any]
 
 
@@ -40,8 +43,11 @@ class ServerHealth:
         # Before the first run, there is no bus to reach.
         is_working = self._session.account.profile is None or self._session.is_online
         parts["interface"] = _OK if is_working else "degraded"
-        # The self-test is not among the parts, because an upgrade goes back unless all parts are ok.
+        # The self-test and the node's key are no parts, because an upgrade goes back unless all parts are ok.
         self_test = self._report_self_test()
+        if parts.get("node") == _KEY_UNCONFIRMED:
+            parts["node"] = _OK
+            return _build_report(parts, has_failed=True) | {"self_test": self_test, "node_key": "unconfirmed"}
         return _build_report(parts, has_failed=self_test["cause"] is not None) | {"self_test": self_test}
 
     def _report_self_test(self) -> dict[str, str | None]:
@@ -107,6 +113,17 @@ def _build_report(parts: dict[str, str], *, has_failed: bool = False) -> Report:
 async def _probe(http: aiohttp.ClientSession, url: str) -> str:
     try:
         async with http.get(url, allow_redirects=False) as response:
-            return _OK if response.status == 200 else "degraded"
+            if response.status == 200:
+                return _OK
+            return _KEY_UNCONFIRMED if _lacks_only_confirmation(await response.read()) else "degraded"
     except aiohttp.ClientError, TimeoutError:
         return "down"
+
+
+def _lacks_only_confirmation(body: bytes) -> bool:
+    """Return whether `body` is the report of a node whose only problem is its unconfirmed key."""
+    try:
+        health = Health.model_validate_json(body)
+    except ValidationError:
+        return False
+    return [health.reason_codes.get(reason) for reason in health.reasons] == [_KEY_UNCONFIRMED]

@@ -17,6 +17,22 @@ def test_worker_runs_waiting_and_new_jobs(alice: CliUser, bob: CliUser) -> None:
     assert "GOOD MORNING" in history(alice, "jobs")
 
 
+def test_owner_hands_a_queue_over_to_another_user(alice: CliUser, bob: CliUser) -> None:
+    create_room(alice, "mail", "bob")
+    work = ("work", "mail", "--queue", "send", "--", "sed", "s/^/sent /")
+    with in_background(alice, *work):
+        assert alice.run_ok("queue", "submit", "mail", "--queue", "send", "a trial") == "sent a trial\n"
+
+    assert "queue 'send' is run by alice" in bob.run_error(*work)
+    declared = alice.run_ok("queue", "workers", "mail", "--queue", "send", "bob")
+    assert declared.startswith("queue send is run by bob")
+
+    with in_background(bob, *work):
+        assert alice.run_ok("queue", "submit", "mail", "--queue", "send", "the news") == "sent the news\n"
+    assert history(alice, "mail").count("sent a trial") == 1
+    assert bob.run_ok("queue", "workers", "mail", "--queue", "send") == declared
+
+
 def test_failed_job_is_retried(alice: CliUser) -> None:
     create_room(alice, "builds")
     fail_once = "if [ -e tried ]; then echo built; else touch tried; exit 1; fi"

@@ -99,8 +99,9 @@ class VirtualLog(QueueLog):
         )
         deletions = SimpleNamespace(count=1, hides=room._is_deleted, find_erased=lambda *_: ())  # noqa: SLF001 - same module
         state = SimpleNamespace(deletions=deletions, retentions=(), created=EPOCH, role=lambda *_: "member")
-        session = SimpleNamespace(log=SimpleNamespace(name="room", state=state))
-        super().__init__(SimpleNamespace(directory=directory, replica=room), session, room, "q", {WORKER})
+        state.declarations = {}
+        session = SimpleNamespace(log=SimpleNamespace(id="room", name="room", state=state))
+        super().__init__(SimpleNamespace(directory=directory, replica=room, user=WORKER), session, room, "q", {WORKER})
         self.device = device
         self.is_dead = False
 

@@ -107,9 +107,9 @@ def find_failed(summaries: Sequence[QueueSummary]) -> Problems:
 def describe_late(late: Sequence[QueueSummary], omitted: set[str], limit: int) -> Problems:
     """List the queues that are late, and the users whose queues are too many to watch."""
     problems = Problems(
-        advice=f"A job has been unfinished for over {format_period(limit)}. If a worker's user was replaced, remove "
-        "that user from the room. If the queue was retired too, a room owner must then run `unibus queue purge` "
-        "with --queue and --worker."
+        advice=f"A job has been unfinished for over {format_period(limit)}. If a worker's user was replaced, "
+        "declare the new user with `unibus queue workers`. If the queue was retired, remove its user from the room. A "
+        "room owner must then run `unibus queue purge` with --queue and --worker."
     )
     for summary in late:
         if summary.loses_delayed:

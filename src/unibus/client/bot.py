@@ -39,7 +39,7 @@ from unibus.client._bots.policy import (
 from unibus.client._config.profiles import Profile, ProfileSettings, resolve_profile
 from unibus.client._logs.invitations import RoomInvitation
 from unibus.client._logs.replica import LogReplica
-from unibus.client._queues.queue import check_queue_name, screen_jobs
+from unibus.client._queues.queue import Queue, check_queue_name, ignore_declarations, screen_jobs
 from unibus.client._queues.verdicts import Run, Skip, Verdict, run_unless
 from unibus.client._signals.requests import Request
 from unibus.client._state.cursors import cursor_path
@@ -459,7 +459,8 @@ class Bot:
             with self._chains.handling(message):
                 await self._dispatch(room, message, call, reason)
 
-        screen_jobs(group := room.queue(queue, workers=self._queue_workers), screen)
+        group = self._open_queue(room, queue)
+        screen_jobs(group, screen)
         with self._workers.busy():
             await group.work(
                 run_job,
@@ -470,6 +471,10 @@ class Bot:
                 include_removed=self._include_removed,
                 stop=self._workers.stop,
             )
+
+    def _open_queue(self, room: Room, name: str) -> Queue:
+        # Anyone can invite a bot to a room of their own, and could then declare themselves its fellow worker.
+        return ignore_declarations(room.queue(name, workers=self._queue_workers))
 
     async def _dispatch(self, room: Room, message: Message, call: _Handler, reason: str | None) -> None:
         """Run a message's handlers through `call`, unless `reason` or the bot's policy says to skip the message."""
@@ -566,7 +571,7 @@ class Bot:
         return explain_refusal(item, state, directory, *allow_lists, include_removed=self._include_removed)
 
     async def _read_requests(self, room: Room) -> None:
-        source = room if self._queue is None else room.queue(self._queue, workers=self._queue_workers)
+        source = room if self._queue is None else self._open_queue(room, self._queue)
         running: set[asyncio.Task[None]] = set()
         try:
             async with aclosing(source.requests()) as requests:

@@ -753,8 +753,8 @@ class Room:
         Args:
             name: The queue's name. A job from `Queue.submit` or `Queue.enqueue` runs only in its own queue, while a
                 message from `send` is a job for every queue of the room.
-            workers: The handles of all users who run the queue's workers, by default only this user. Other users'
-                claims on jobs are ignored.
+            workers: The handles of all users who run the queue's workers. Other users' claims on jobs are ignored. The
+                default is this user, or the list that a room owner has declared with `Queue.set_workers`.
 
         Returns:
             The queue. Its first worker creates it.
@@ -1190,11 +1190,11 @@ def address_to_queue(room: Room, name: str) -> Room:
 
 
 def open_queue_overview(
-    room: Room, *, queues: Sequence[str] = (), trusted: Sequence[str] = (), max_frames: int | None = None
+    room: Room, *, queues: Sequence[str] = (), trusted: Sequence[str] | None = None, max_frames: int | None = None
 ) -> QueueOverview:
     """Return a reader of all the room's queues. Raise `InvalidInputError` for an invalid name or an unknown user."""
     for name in queues or ["any"]:
-        room.queue(name, workers=trusted)
+        room.queue(name, workers=trusted or ())
     context = room._context  # noqa: SLF001 - not public API
     session = room._session  # noqa: SLF001 - not public API
     return QueueOverview(context, session, room, queues=queues, trusted=trusted, max_frames=max_frames)

@@ -141,7 +141,7 @@ class NotFoundError(AccessError):
 
 
 class UnlistedWorkersError(NotFoundError):
-    """A queue has had workers, but none that was given to `Room.queue`. Correct `workers`. Provisional."""
+    """A queue has had workers, but none that is trusted. Declare them, or correct `workers`. Provisional."""
 
 
 class UnavailableError(UnibusError):

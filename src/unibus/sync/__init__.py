@@ -306,6 +306,7 @@ class Queue(_Wrapper[queues.Queue]):
     job = _converted(queues.Queue.job, _job)
     cancel = _blocking(queues.Queue.cancel)
     purge = _blocking(queues.Queue.purge)
+    set_workers = _blocking(queues.Queue.set_workers)
 
     def work(
         self,

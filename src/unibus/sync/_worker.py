@@ -56,7 +56,7 @@ def run_worker(
         queue: The queue's name.
         handler: Called with each job's message, and returns the reply or None. An async function gets a
             `unibus.queues.JobMessage`. A blocking function runs in a thread, and gets a `unibus.sync.JobMessage`.
-        workers: The handles of all users who run workers, as for `Room.queue`. Defaults to this user.
+        workers: The handles of all users who run workers, as for `Room.queue`.
         concurrency: How many jobs run at once.
         shutdown_timeout: Seconds that running jobs get to finish after a signal. After that time or a second signal,
             the jobs go back to the queue.

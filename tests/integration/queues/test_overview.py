@@ -154,7 +154,7 @@ async def test_a_removed_worker_counts_until_it_is_replaced_or_purged(open_as: O
     await alice.send("job")
     await expect_rows(alice, overview, {"replaced bob": (1, 0, 0), "retired bob": (1, 0, 0)})
     await alice.queue("retired", workers=["bob"]).purge()
-    async with working(alice.queue("replaced"), Recorder(), since="start"):
+    async with working(alice.queue("replaced", workers=["alice"]), Recorder(), since="start"):
         await alice.send("a later command")
         await expect_rows(alice, overview, {"replaced alice": (0, 0, 0), "retired bob": (0, 0, 0)})
 

@@ -35,6 +35,7 @@ FOLLOWED_BY = {
     "test_reset_cuts_off_a_thief": ["ui hosted list"],
     "test_sqlite_node_is_converted_for_the_kv_store": ["migrate-to-kv"],
     "test_suggested_command_keeps_identity_option": ["identity new"],
+    "test_owner_hands_a_queue_over_to_another_user": ["queue workers"],
     "test_submit_cancel_purge_and_list": ["queue list", "queue purge", "work"],
     "test_work_show_and_retry": ["blob put", "queue retry", "queue show"],
     "test_member_can_take_over_ownerless_room": ["room role"],

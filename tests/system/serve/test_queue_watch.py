@@ -169,17 +169,18 @@ async def test_a_revoked_worker_pages_until_it_is_replaced(site: WatchedQueues) 
     assert await site.take_buzzes() == [LATE_TITLE]
 
     await site.enrol_worker("second")
-    second = await site.start_worker("q", "--since=start", user="second")
+    await site.jobs.queue("q").set_workers("second")
+    second = await site.start_worker("q", user="second")
     await site.wait_until_resolved()
 
-    # A replaced user who is still a member looks like a dead worker. The alert says how to end that.
+    # A user who was replaced without a declaration looks like a dead worker. The alert says how to end that.
     await site.kill(second)
     await site.enrol_worker("third")
     await site.start_worker("q", "--worker=third", user="third")
     await site.submit("job")
-    alert = await site.wait_for_alert("q: 1 waiting, 0 running (workers: second)")
-    assert "remove that user from the room" in alert.message.text
-    await site.jobs.remove("second")
+    alert = await site.wait_for_alert("q: 1 waiting, 0 running (workers: pool, second)")
+    assert "declare the new user" in alert.message.text
+    await site.jobs.queue("q").set_workers("third", forget=["pool", "second"])
     await site.wait_until_resolved()
 
 

@@ -16,6 +16,7 @@ from unibus.apps._json_file import JsonFile, hash_secret
 from unibus.apps._sources.schedule import Schedule
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError
 from unibus.errors._remedies import Advice, Remedy
+lazy from unibus.client._queues.queue import find_declaration
 
 TOKEN_PREFIX = "tk_"  # noqa: S105 - ntfy clients recognize a token by this prefix
 PING_PREFIX = "pk_"
@@ -75,7 +76,10 @@ DEFAULT_BUDGET = Budget()
 
 
 class QueueAccess(BaseModel, frozen=True, extra="allow"):
-    """A queue to which a token may submit jobs. `room` is the name in URLs, and only the results of `workers` count."""
+    """A queue to which a token may submit jobs. `room` is the name in URLs.
+
+    Only the results of `workers` count, or without any, those of the queue's declared workers.
+    """
 
     room: str
     room_id: str
@@ -187,7 +191,12 @@ async def grant_queues(
     for room_name, name in queues:
         room = await client.room(room_name)
         token.check_user("write", client, room)
-        room.queue(name, workers=workers)  # checks the name and the workers
+        declared = find_declaration(room.queue(name, workers=workers))  # also checks the name and the workers
+        if not (workers or (declared and declared.is_trusted)):
+            raise InvalidInputError(
+                f"any member can reply to a job, so the token must know who runs queue {name!r}: have a room owner run "
+                f"`unibus queue workers {room.id} --queue {name} HANDLE`, or pass --worker"
+            )
         if room.id in token.write.values():
             raise InvalidInputError(
                 f"a token that uses a queue of {room_name!r} cannot also publish there, because every queue of the "

@@ -220,7 +220,8 @@ def token_group() -> None:
     "workers",
     metavar="HANDLE",
     multiple=True,
-    help="A user who runs the queues' workers, required with --queue. Only their results count. Repeatable.",
+    help="A user who runs the queues' workers. Only their results count. Repeatable. Defaults to the users whom a "
+    "room owner has declared with `unibus queue workers`.",
 )
 @click.option(
     "--user",
@@ -492,8 +493,8 @@ async def _check_gateway_rooms(gateway: unibus.Client, names: tuple[str, ...], o
 
 def _parse_queues(paths: tuple[str, ...], workers: tuple[str, ...]) -> list[tuple[str, str]]:
     """Return each queue's room and name."""
-    if bool(paths) != bool(workers):
-        raise click.UsageError("--queue and --worker must be used together, because any member can reply to a job")
+    if workers and not paths:
+        raise click.UsageError("--worker needs --queue")
     queues = []
     for path in dict.fromkeys(paths):
         room, _, name = path.rpartition("/")

@@ -36,6 +36,7 @@ lazy from unibus.cli.standard_input import read_lines, read_whole
 lazy from unibus.client._attention.alerts import stored_at
 lazy from unibus.client._queues.job import delay_options, format_job_id, format_progress, label_state
 lazy from unibus.client._queues.overview import DEFAULT_LATE, QueueOverview, QueueSummary
+lazy from unibus.client._queues.queue import DeclaredWorkers, find_declaration
 lazy from unibus.client._queues.rows import MAX_QUEUES
 lazy from unibus.client.room import address_to_queue, open_queue_overview
 lazy from unibus.queues import Job, Queue
@@ -49,18 +50,20 @@ _COLUMNS = ("POSITION", "STATE", "AGE", "ATTEMPTS", "FROM", "MESSAGE", "DETAIL")
 _TEXT_WIDTH = 30
 _WORKERS_WIDTH = 60
 
+_queue_option = click.option("--queue", required=True, metavar="NAME", help="The queue's name.")
 _workers_option = click.option(
     "--worker",
     "workers",
     multiple=True,
     metavar="HANDLE",
-    help="A user who runs the queue's workers. Other users' claims on jobs are ignored. Repeatable; defaults to you.",
+    help="A user who runs the queue's workers. Other users' claims on jobs are ignored. Repeatable. Defaults to the "
+    "users whom a room owner has declared with `unibus queue workers`, or else to you.",
 )
 
 
 def queue_options[F: Callable[..., None]](function: F) -> F:
     """Add the options that identify a queue."""
-    return click.option("--queue", required=True, metavar="NAME", help="The queue's name.")(_workers_option(function))
+    return _queue_option(_workers_option(function))
 
 
 @click.group("queue")
@@ -215,7 +218,7 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     """
 
     async def read_queues(client: Client) -> QueueOverview:
-        overview = open_queue_overview(await client.room(room), trusted=workers or [client.user.handle])
+        overview = open_queue_overview(await client.room(room), trusted=workers)
         await overview.refresh()
         return overview
 
@@ -314,7 +317,7 @@ def show(cli: CliContext, room: str, job_id: str | None, queue: str, workers: tu
     run the queue and you pass no --worker, shows the jobs of each row of `unibus queue list`.
 
     With an ID from `unibus queue submit --no-wait`, shows that job even if it is done, and then its reply. Any
-    member can add a row, so this needs the --worker whom you trust.
+    member can add a row, so this needs declared workers, or the --worker whom you trust.
     """
     if job_id is not None:
         _print_job(cli, cli.run_in_room(room, lambda target: target.queue(queue, workers=workers).job(job_id)))
@@ -444,6 +447,48 @@ def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], f
         room, lambda target: target.queue(queue, workers=workers).purge(failed=failed, delayed=delayed)
     )
     cli.print_result({"room": room, "queue": queue, "purged": count}, f"purged {_count_jobs(count)}")
+
+
+@command.command(
+    "workers",
+    epilog=examples("unibus queue workers jobs --queue upper ann ben", "unibus queue workers jobs --queue upper"),
+)
+@click.argument("room")
+@click.argument("handles", nargs=-1, metavar="[HANDLE]...")
+@_queue_option
+@click.option("--forget", multiple=True, metavar="HANDLE", help="Distrust a former worker, whose jobs may run again.")
+@pass_cli
+def declare_workers(cli: CliContext, room: str, handles: tuple[str, ...], queue: str, forget: tuple[str, ...]) -> None:
+    """Declare which users run a queue, or show them.
+
+    After a room owner has declared the workers, no command needs --worker. A worker can change the list too, but then
+    only the users who already trust that worker follow.
+
+    The workers of any other user finish their jobs and stop. Those users become former workers, whose results still
+    count, so no job runs again.
+    """
+
+    async def declare(target: Room) -> DeclaredWorkers | None:
+        group = target.queue(queue)
+        if handles or forget:
+            await group.set_workers(*handles, forget=forget)
+        return find_declaration(group)
+
+    if (found := cli.run_in_room(room, declare)) is None:
+        raise NotFoundError(f"nobody has declared the workers of queue {queue} in {room}: check its name, or name them")
+    signer, listed, is_trusted = found
+    workers = sorted(listed.workers)
+    former = sorted(listed.former)
+    summary = f"queue {queue} is run by {', '.join(workers)}, as {signer} has declared"
+    if former:
+        summary += f"; the results of {', '.join(former)} still count, unless you pass --forget"
+    result = {"room": room, "queue": queue, "workers": workers, "former": former, "declared_by": signer}
+    cli.print_result(result | {"trusted": is_trusted}, summary)
+    options = " ".join(f"--worker {handle}" for handle in sorted(listed.trusted))
+    if not is_trusted:
+        print_note(f"until a room owner declares this list, your commands need {options}")
+    elif handles and len(listed.trusted) > 1:
+        print_note(f"workers that have --worker, or an --allow without {signer}, now need {options}")
 
 
 async def _list_jobs(room: Room, queue: Queue) -> AsyncIterator[Job]:

@@ -1,4 +1,4 @@
-"""Keeps a worker's view of its queue up to date, and rebuilds the view after a restore or a revocation."""
+"""Keeps a worker's view of its queue up to date, and rebuilds it after a restore, a revocation or a declaration."""
 
 import asyncio
 import time
@@ -82,7 +82,7 @@ class QueueFollower:
     async def _follow(self) -> None:
         while True:
             with suppress(BusRestoredError):
-                await wait_first(self._apply_events(), self.delayed.read(), self._queue.wait_for_revocation(self.state))
+                await wait_first(self._apply_events(), self.delayed.read(), self._queue.wait_until_outdated(self.state))
             self.delayed.clock.stop()  # a mark from the old state could cover jobs that this worker has not read
             self._adopt(await retry_outages(self._reopen))
             self._listener.forget_state()

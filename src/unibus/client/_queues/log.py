@@ -3,11 +3,12 @@
 import asyncio
 import logging
 import time
-from collections.abc import AsyncGenerator, Callable, Iterable, Set
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Set
 from contextlib import aclosing, suppress
 from datetime import datetime
 from functools import partial
 
+from unibus.client._bots.policy import AllowList
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import (
     LAST_PLACE,
@@ -27,6 +28,7 @@ from unibus.client._queues.events import (
 from unibus.client._queues.job import format_job_id
 from unibus.client._queues.search import CheckpointSearch, StoredCheckpoint
 from unibus.client._queues.state import QueueState
+from unibus.client._queues.trust import Trust, follow_declarations, keep_list
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._reading.reader import Batch, RoomReader
 from unibus.client._room_session import RoomSession
@@ -50,6 +52,7 @@ from unibus.crypto.nkeys import DeviceId
 from unibus.errors import BusRestoredError, InvalidInputError, NotFoundError, UnlistedWorkersError
 from unibus.model.names import HANDLE
 from unibus.model.numbering import MAX_NUMBER
+from unibus.model.room.queues import Declaration, queue_digest
 
 CHECKPOINT_FRAMES = 64
 """The least number of frames between two checkpoints."""
@@ -64,26 +67,63 @@ log = logging.getLogger("unibus.client")
 
 
 class QueueLog:
-    """A queue's view of its room. `workers` are the handles whose events are trusted.
+    """A queue's view of its room.
 
     Attributes:
-        strangers: The other members who were seen working on a queue of this name.
+        explicit_workers: The handles whose events are trusted, or None to follow the queue's declarations.
+        allowed: Only the room owners whom this list permits can make a worker trust further users.
+        ignores_declarations: Set for a bot, which anyone can invite to a room of their own.
         neighbours: The room's other queues, each as its name and the handle of a user who works on it.
     """
 
     def __init__(
-        self, context: ClientContext, session: RoomSession, room: MessageRoom, name: str, workers: Set[str]
+        self, context: ClientContext, session: RoomSession, room: MessageRoom, name: str, workers: Set[str] | None
     ) -> None:
         self.context = context
         self.session = session
         self.name = name
-        self.workers = workers
-        self.strangers: set[str] = set()
+        self.handle = context.directory.handle_of(context.user)
+        self.digest = queue_digest(session.log.id, name)
+        self.explicit_workers = workers
+        self.allowed = AllowList(None)
+        self.ignores_declarations = False
+        self._trust: tuple[tuple[Declaration, ...], AllowList, Trust] | None = None
+        self._untrusted: set[str] = set()
         self.neighbours: set[tuple[str, str]] = set()
         self._reported_strangers: set[str] = set()
         self._reported_devices: set[str] = set()
         self._reported_expiry: tuple[int, int] | None = None
         self._room = room
+
+    @property
+    def declarations(self) -> tuple[Declaration, ...]:
+        return () if self.ignores_declarations else self.session.log.state.declarations.get(self.digest, ())
+
+    @property
+    def trust(self) -> Trust:
+        """Never outdated: a new worker's first frame is delivered only after the record that declares the worker."""
+        declarations = self.declarations
+        if self._trust is None or self._trust[0] is not declarations or self._trust[1] is not self.allowed:
+            if self.explicit_workers is None:
+                trust = follow_declarations(declarations, self.handle, self.name, self.allowed)
+            else:
+                trust = keep_list(declarations, self.explicit_workers)
+            self._trust = (declarations, self.allowed, trust)
+        return self._trust[2]
+
+    @property
+    def workers(self) -> Set[str]:
+        """The handles whose events count."""
+        return self.trust.workers
+
+    @property
+    def may_work(self) -> bool:
+        return self.trust.permits_work(self.handle)
+
+    @property
+    def strangers(self) -> set[str]:
+        """The other members who were seen working on a queue of this name."""
+        return self._untrusted.difference(self.workers)
 
     def encode(self, event: QueueEvent) -> bytes:
         if isinstance(event, Update | Snapshot):  # updates too, because retention can remove every checkpoint
@@ -187,7 +227,7 @@ class QueueLog:
         event = parse_event(message) if queue_of(message) == self.name else None
         if event is None or isinstance(event, MemberEvent) or message.handle in self.workers:
             return event
-        self.strangers.add(message.handle)
+        self._untrusted.add(message.handle)
         return None
 
     def _report_stranger(self, handle: str) -> None:
@@ -195,7 +235,7 @@ class QueueLog:
         if len(self._reported_strangers) <= _MAX_NAMED_STRANGERS:
             log.warning(
                 "ignoring the claims of %s, who is not a listed worker of queue %s: "
-                "to share the jobs, list all workers with --worker (in Python, workers=); "
+                "to share the jobs, declare all workers with `unibus queue workers`, and omit --worker; "
                 "to run each job on every machine, give each machine a queue of its own",
                 handle,
                 self.name,
@@ -221,8 +261,9 @@ class QueueLog:
         if isinstance(event, Update | Release | Snapshot | Retry | Purge):
             self._apply_event(state, message, event)
         # Warn only while the queue is in use. If loading it fails, the error already names the strangers.
-        if len(self.strangers) > len(self._reported_strangers):
-            for handle in sorted(self.strangers - self._reported_strangers):
+        if len(self._untrusted) > len(self._reported_strangers):
+            self._untrusted = self.strangers | self._reported_strangers
+            for handle in sorted(self._untrusted - self._reported_strangers):
                 self._report_stranger(handle)
         return event
 
@@ -326,9 +367,10 @@ class QueueLog:
                 message.position,
             )
 
-    async def wait_for_revocation(self, state: QueueState) -> None:
-        """Return once a device that `state` trusts is revoked."""
-        await self.wait_until(lambda: self.any_revoked(state.devices))
+    async def wait_until_outdated(self, state: QueueState) -> None:
+        """Return once a device that `state` trusts is revoked, or a worker that continues must trust other users."""
+        workers = self.workers
+        await self.wait_until(lambda: self.any_revoked(state.devices) or (self.may_work and self.workers != workers))
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Return once a condition on the directory or the room's log holds."""
@@ -353,26 +395,28 @@ class QueueLog:
         return None if is_owner or directory.handle_of(user) in self.workers else user
 
     async def open(
-        self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool = False, refuse_rivals: bool = False
+        self, since: Bookmark | datetime | None, admit: Callable[[Snapshot | None], Awaitable[None]] | None = None
     ) -> QueueState:
-        """Return the current state, creating the queue if necessary. Workers that create it concurrently agree."""
+        """Return the current state, creating the queue if necessary. Workers that create it concurrently agree.
+
+        `admit` gets the latest checkpoint, or None if the queue is new, and can raise before anything is stored.
+        """
         while True:
+            workers = self.workers
             with suppress(BusRestoredError):
-                return await self._open(since, refuse_old_jobs=refuse_old_jobs, refuse_rivals=refuse_rivals)
+                state = await self._open(since, admit)
+                if self.workers == workers:
+                    return state
 
     async def _open(
-        self, since: Bookmark | datetime | None, *, refuse_old_jobs: bool, refuse_rivals: bool
+        self, since: Bookmark | datetime | None, admit: Callable[[Snapshot | None], Awaitable[None]] | None
     ) -> QueueState:
         # The start is fixed before the search, so it precedes the claims of any worker whose checkpoint is missed.
         start = Bookmark(START) if since == Bookmark(START) else await self.locate(since)
         checkpoint, first_delayed = await self._find_checkpoint()
+        if admit is not None:
+            await admit(checkpoint and checkpoint.snapshot)
         if checkpoint is None:
-            if refuse_rivals:
-                await self._check_came_first()
-            if refuse_rivals and refuse_old_jobs:
-                await self._check_no_predecessor()
-            if refuse_old_jobs:
-                await self._check_first_job()
             start_time = max(0, int(since.timestamp())) if isinstance(since, datetime) else 0
             place = (start.position.sequence, start.position.offset)
             start_due = 1000 * (start_time or int(time.time()))  # skipping old jobs must not drop tomorrow's
@@ -381,48 +425,12 @@ class QueueLog:
             await self.send(snapshot, Precondition(partial(self._check_start, start)))
             await self.report_expired(QueueState(snapshot, 0), place)
             checkpoint = StoredCheckpoint(snapshot)
-        state = await self._replay(checkpoint)
-        if refuse_rivals:  # another user may have created the queue at the same moment
-            await self._check_came_first()
-        return state
+        return await self._replay(checkpoint)
 
     async def _check_start(self, start: Bookmark) -> None:
         """Raise `BusRestoredError` if new jobs can get positions before a new queue's start."""
         if start.checkpoint.sequence and (await self.locate(start)).position != start.position:
             raise self._restored_error()
-
-    async def _check_came_first(self) -> None:
-        """Refuse a queue on which one of the `strangers` worked before this user did, if they can still write."""
-        rivals = set(filter(self.may_write, self.strangers))
-        if not rivals:
-            return
-        async with aclosing(self.read_after(START)) as messages:
-            async for message in messages:
-                if queue_of(message) != self.name or not isinstance(parse_event(message), Update | Snapshot):
-                    continue
-                if message.handle in self.workers:
-                    return
-                if message.handle in rivals:
-                    raise InvalidInputError(self._explain_rival(message.handle))
-
-    def _explain_rival(self, rival: str) -> str:
-        [own] = self.workers
-        return (
-            f"{rival} already runs queue {self.name!r}, so each job would run twice: to share the jobs, start all "
-            f"workers with --worker {rival} --worker {own} (in Python, workers=); to run each job on every machine, "
-            f"give each machine a queue of its own; to replace {rival}, remove that user from the room"
-        )
-
-    async def _check_no_predecessor(self) -> None:
-        """Keep the replacement of a worker's user from running the jobs that the earlier user has finished."""
-        former = sorted(handle for handle in self.strangers if not self.may_write(handle))
-        if former and await self._find_first_job() is not None:
-            options = " ".join(f"--worker {handle}" for handle in (*former, *self.workers))
-            raise InvalidInputError(
-                f"{' and '.join(former)} ran queue {self.name!r} before, so finished jobs would run again: "
-                f"to continue that queue, pass {options} (in Python, workers=); "
-                "to begin afresh, pass --since start or --since now (in Python, since=)"
-            )
 
     def may_write(self, handle: str) -> bool:
         user = self.context.directory.owner_of(handle)
@@ -448,6 +456,7 @@ class QueueLog:
         hint = "start a worker first"
         if strangers:
             hint += f", or if you trust {strangers}, add them with --worker (in Python, workers=)"
+            hint += ", or have a room owner run `unibus queue workers`" if self.explicit_workers is None else ""
         elif erased := self.find_erased(range(MAX_NUMBER)):
             number, deleted_by = erased
             hint += f"; {deleted_by} deleted frame {number}, which may have held its events"
@@ -547,7 +556,7 @@ class QueueLog:
                     return message
         return None
 
-    async def _check_first_job(self) -> None:
+    async def check_first_job(self) -> None:
         """Keep a mistyped name, or a forgotten list of workers, from running a room's whole history again."""
         first = await self._find_first_job()
         if first is not None and _age_of(first) > MAX_FIRST_JOB_AGE:

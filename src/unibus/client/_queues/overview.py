@@ -14,6 +14,7 @@ from functools import partial
 from heapq import merge
 from operator import attrgetter
 
+from unibus.client._bots.policy import AllowList
 from unibus.client._context import ClientContext
 from unibus.client._queues.events import ClaimedJob, MemberEvent, Place, Purge, Retry, parse_event
 from unibus.client._queues.job import Job, describe_claimed
@@ -21,6 +22,7 @@ from unibus.client._queues.job_index import EVERY_QUEUE, REPLIES, IndexedJob, Jo
 from unibus.client._queues.queue import apply_requested_purges
 from unibus.client._queues.rows import MAX_QUEUES, QuietLog, RetryTimes, Roster, Row, RowKey
 from unibus.client._queues.state import QueueState
+from unibus.client._queues.trust import follow_declarations
 from unibus.client._reading.cursor import RewindRange
 from unibus.client._room_session import RoomSession
 from unibus.client.messages import (
@@ -38,6 +40,7 @@ from unibus.client.messages import (
 )
 from unibus.errors import BusRestoredError, ForbiddenError
 from unibus.model.names import HANDLE
+from unibus.model.room.queues import queue_digest
 
 DEFAULT_LATE = 900  # seconds after which an unfinished job counts as late
 _WINDOW_BYTES = 256 * 2**20
@@ -110,7 +113,8 @@ class QueueOverview:
         session: The room's session.
         room: The room that the messages belong to.
         queues: Follow only the queues with these names. By default, follow all.
-        trusted: Also follow each queue as this list of workers sees it, for `summarize_trusted`.
+        trusted: Also follow each queue as this list of workers sees it, for `summarize_trusted`. An empty list
+            stands for the workers whom this user trusts by default.
         max_frames: Begin this many frames before the room's end. By default, read the whole room.
 
     Attributes:
@@ -125,14 +129,14 @@ class QueueOverview:
         room: MessageRoom,
         *,
         queues: Collection[str] = (),
-        trusted: Collection[str] = (),
+        trusted: Collection[str] | None = None,
         max_frames: int | None = None,
     ) -> None:
         self._context = context
         self._session = session
         self._room = room
         self._queues = frozenset(queues)
-        self._trusted = tuple(sorted(set(trusted)))
+        self._trusted = None if trusted is None else frozenset(trusted)
         self._max_frames = max_frames
         self._log = QuietLog(context, session, room, "", set())
         self._last_rejected = 0
@@ -214,7 +218,7 @@ class QueueOverview:
             elif isinstance(event, Purge) and self._is_purge_of_unserved(queue, message):
                 self._jobs.purge(queue, event)
             elif not isinstance(event, MemberEvent):
-                limit = not self._queues and message.handle not in self._trusted
+                limit = not self._queues and message.handle not in self._find_trusted(queue)
                 self.roster.add(queue, message, event, self._context.directory, limit=limit)
 
     def _is_purge_of_unserved(self, queue: str, message: Message) -> bool:
@@ -224,11 +228,18 @@ class QueueOverview:
     def _is_followed(self, queue: str) -> bool:
         return queue in self._queues if self._queues else bool(HANDLE.fullmatch(queue))
 
+    def _find_trusted(self, queue: str) -> tuple[str, ...]:
+        if self._trusted is None:
+            return ()
+        declarations = self._session.log.state.declarations.get(queue_digest(self._session.log.id, queue), ())
+        workers = self._trusted or follow_declarations(declarations, self._log.handle, queue, AllowList(None)).workers
+        return tuple(sorted(workers))
+
     def _list_rows(self) -> dict[RowKey, set[str]]:
         """Return the rows that have a state, each with the users who follow its list."""
-        rows = self.roster.list_rows()
-        if self._trusted:
-            rows = {RowKey(queue, self._trusted): set() for queue in self.roster.handles} | rows
+        rows = self.roster.list_rows(self._session.log.state)
+        if self._trusted is not None:
+            rows = {RowKey(queue, self._find_trusted(queue)): set() for queue in self.roster.handles} | rows
         return {key: followers for key, followers in rows.items() if self.roster.find_checkpoint(key)}
 
     def _load_rows(self) -> None:
@@ -398,7 +409,7 @@ class QueueOverview:
 
     def summarize_trusted(self, queue: str) -> QueueSummary | None:
         """Return a queue as `Queue.jobs` lists it for the `trusted` workers, or None if none has worked on it."""
-        key = RowKey(queue, self._trusted)
+        key = RowKey(queue, self._find_trusted(queue))
         if key not in self._rows:
             return None
         summary = self._summarize_row(key)
@@ -406,7 +417,7 @@ class QueueOverview:
         replies = self._jobs.list_after(REPLIES, self._rows[key].state.waiting_after)
         handle_of = self._context.directory.handle_of
         purged = max((purge.waiting for purge in self._rows[key].state.requested_purges), default=START)
-        trusted = set(self._trusted)
+        trusted = set(key.workers)
         summary.unclaimed.append(
             [reply for reply in replies if reply.position > purged and handle_of(reply.sender_id) not in trusted]
         )

@@ -8,13 +8,14 @@ from contextlib import aclosing, suppress
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Protocol, Unpack
+from typing import NamedTuple, Protocol, Unpack
 
 from unibus._util.iterators import fail_after_cancel
 from unibus.client._bots.handlers import call_handler
 from unibus.client._bots.main_loop import is_child_importing_main
 from unibus.client._bots.policy import AllowList, explain_command_age, explain_refusal
 from unibus.client._context import ClientContext
+from unibus.client._queues.declarations import declare_workers, open_as_worker
 from unibus.client._queues.events import LAST_PLACE, MAX_WAIT, NO_PLACE, Cancel, Mark, Purge, Retry
 from unibus.client._queues.job import Job, JobMessage, delay_options, describe_claimed, format_job_id, parse_job_id
 from unibus.client._queues.log import QueueLog
@@ -45,6 +46,7 @@ from unibus.client.outages import retry_outages
 from unibus.errors import BusRestoredError, ForbiddenError, InvalidInputError, JobError
 from unibus.model.alerts import ALERT_HEADERS
 from unibus.model.names import HANDLE
+from unibus.model.room.queues import WorkerList
 
 MIN_LEASE = 1.0  # seconds
 _Handler = Callable[[JobMessage], Awaitable[Payload | None]]
@@ -76,19 +78,18 @@ class Queue:
         workers: Sequence[str],
     ) -> None:
         self._handle = context.directory.handle_of(context.user)
-        handles = {workers} if isinstance(workers, str) else set(workers or [self._handle])
+        handles = {workers} if isinstance(workers, str) else set(workers)
         for handle in handles:
             if not context.directory.owner_of(handle):  # anyone who joins later could take the handle
                 raise InvalidInputError(f"the worker {handle!r:.200} is not a user: correct it, or invite them first")
         self.name: str = check_queue_name(name)
-        self._has_listed_workers = bool(workers)
         self._context = context
         self._room = room
         self._sender = sender  # addresses each message to this queue, and adds no bot mark of its own
         self._replies = replies
         self._screen: Callable[[Message], Verdict] = lambda _: Run()
         self._room_log = session.log
-        self._log = QueueLog(context, session, room, name, handles)
+        self._log = QueueLog(context, session, room, name, handles or None)
 
     async def work(
         self,
@@ -133,8 +134,8 @@ class Queue:
             on_ready: Called once the queue exists and its state is loaded.
 
         Raises:
-            InvalidInputError: An argument is invalid, `since` is needed, or this user is not among the listed workers.
-                Or `Room.queue` got no `workers`, and another user already runs the queue.
+            InvalidInputError: An argument is invalid, `since` is needed, or this user is not among the queue's workers.
+                A running worker that `set_workers` has dropped raises this error once its jobs have ended.
             ForbiddenError: This identity is only a reader, or the room is archived.
         """
         if is_child_importing_main():
@@ -144,12 +145,8 @@ class Queue:
         start = parse_start("start" if since is None else since)
         _check_limits(limits, handler_timeout=handler_timeout, max_age=max_age)
         allowed.check_handles(self._context.directory)
-        self._check_is_worker()
-        if len(self._log.workers) > 1 and self._room_log.state.history == "since-join":
-            raise InvalidInputError(
-                "workers of several users need a room with shared history, "
-                "because a newer member would otherwise skip older jobs"
-            )
+        self._log.allowed = allowed
+        self._check_workers()
 
         def check_sender(message: Message) -> str | None:
             room = self._room_log.state
@@ -175,8 +172,8 @@ class Queue:
             return await call_handler(partial(handler, message), handler_timeout)
 
         await self._log.session.sealer.require_writable()
-        open_queue = partial(self._log.open, start, refuse_old_jobs=since is None)
-        state = await open_queue(refuse_rivals=not self._has_listed_workers)
+        open_queue = partial(open_as_worker, self._log, start, refuse_old_jobs=since is None)
+        state = await open_queue()
         on_ready()
         steps = JobSteps(check_job, check_sender, run_job, self._reply)
         await Worker(self._log, state, open_queue, steps, limits, stop or asyncio.Event()).run()
@@ -286,7 +283,7 @@ class Queue:
             job_id: The result of `enqueue`, or a `Job.id`.
 
         Returns:
-            The job. Only the `workers` given to `Room.queue` can make it done or failed.
+            The job. Only the workers that this `Queue` trusts can make it done or failed.
 
         Raises:
             NotFoundError: The id is malformed, unknown or another queue's, or the job was cancelled, purged or removed
@@ -313,9 +310,36 @@ class Queue:
             name = min(names)
             raise InvalidInputError(f"the header {name!r} would make the job an alert: rename it, as in 'job-{name}'")
 
+    def _check_workers(self) -> None:
+        if self._log.explicit_workers is not None:
+            self._check_is_worker()
+        if len(self._log.workers) > 1 and self._room_log.state.history == "since-join":
+            raise InvalidInputError(
+                "workers of several users need a room with shared history, "
+                "because a newer member would otherwise skip older jobs"
+            )
+
     def _check_is_worker(self) -> None:
         if self._handle not in self._log.workers:
             raise InvalidInputError(f"the workers of queue {self.name!r} must include this user: add {self._handle}")
+
+    async def set_workers(self, *handles: str, forget: Sequence[str] = ()) -> None:
+        """Declare which users run the queue. After a room owner has done so, nobody needs to pass `workers`.
+
+            await room.queue("mail").set_workers("ann", "ben")
+
+        The workers of any other user finish their jobs and stop. The results of those users still count, so no job runs
+        again. This call reads the whole room.
+
+        Args:
+            *handles: The users who may run workers.
+            forget: Former workers to distrust. Jobs that they have finished may run again.
+
+        Raises:
+            ForbiddenError: This identity is neither a worker nor a room owner, and a worker can still write.
+            InvalidInputError: A user cannot write in the room, or two users have run the queue separately.
+        """
+        await declare_workers(self._log, set(handles), {forget} if isinstance(forget, str) else set(forget))
 
     @fail_after_cancel
     def requests(self) -> AsyncGenerator[Request]:
@@ -337,7 +361,7 @@ class Queue:
             or have expired are left out.
 
         Raises:
-            NotFoundError: None of the `workers` given to `Room.queue` has ever worked on this queue.
+            NotFoundError: No trusted worker has ever worked on this queue.
         """
         async with aclosing(self._list(await self._load())) as jobs:
             async for job in jobs:
@@ -491,6 +515,28 @@ def apply_requested_purges(state: QueueState) -> QueueState:
     for purge in list(state.requested_purges):  # the next worker will repeat them
         state.purge(purge)
     return state
+
+
+class DeclaredWorkers(NamedTuple):
+    """A queue's latest declaration. `is_trusted` says whether this user trusts everyone whom it lists."""
+
+    signer: str
+    listed: WorkerList
+    is_trusted: bool
+
+
+def find_declaration(queue: Queue) -> DeclaredWorkers | None:
+    log = queue._log  # noqa: SLF001 - a method would be public API
+    if not log.declarations:
+        return None
+    last = log.declarations[-1]
+    return DeclaredWorkers(last.signer, last.listed, last.listed.trusted <= log.workers)
+
+
+def ignore_declarations(queue: Queue) -> Queue:
+    """Make `queue` neither read nor write declarations."""
+    queue._log.ignores_declarations = True  # noqa: SLF001 - a method would be public API
+    return queue
 
 
 def screen_jobs(queue: Queue, screen: Callable[[Message], Verdict]) -> None:

@@ -48,6 +48,7 @@ class ResultReader:
     def __init__(self, queue: QueueLog) -> None:
         self._queue = queue
         self._state = QueueState(Snapshot(), 0)
+        self._workers = queue.workers
         self._has_worker = False
         self._loaded = asyncio.Event()
         self._failure: Exception | None = None
@@ -65,7 +66,7 @@ class ResultReader:
 
         A reader that trusted a device which is now revoked is not reused, because the reader's state may be forged.
         """
-        is_same = (queue.name, queue.workers) == (self._queue.name, self._queue.workers)
+        is_same = queue.name == self._queue.name and queue.workers == self._workers == self._queue.workers
         is_outdated = queue.any_revoked(self._state.devices) or (self._queue.strangers and not self._has_worker)
         return is_same and self._failure is None and not is_outdated
 

@@ -1,8 +1,8 @@
 """Works out which queues a room has, from what each worker says about itself. No I/O.
 
 Each distinct list of workers under a queue's name is a *row* with a state of its own. Only the listed users' events
-count in a row, and only a user's own events say which list that user follows. So a hostile member can add rows, but
-can neither change nor hide the row of a worker who does not list that member.
+count in a row, and only a user's own events and the declarations that bind the user say which list that user follows.
+So a hostile member can add rows, but can neither change nor hide the row of a worker who does not list that member.
 """
 
 from collections import defaultdict
@@ -13,9 +13,12 @@ from typing import NamedTuple
 from unibus.client._queues.events import ClaimedJob, Place, QueueEvent, Release, Retry, Snapshot, Update
 from unibus.client._queues.log import QueueLog, unix_stored_at
 from unibus.client._queues.state import MAX_RETRY_DELAY, QueueState
+from unibus.client._queues.trust import keep_list
 from unibus.client.messages import START, Message, Position
 from unibus.crypto.nkeys import DeviceId
 from unibus.model.directory.state import DirectoryState
+from unibus.model.room.queues import queue_digest
+from unibus.model.room.state import RoomState
 
 MAX_QUEUES = 100
 """How many queues of each member are shown, because a member can invent any number."""
@@ -102,12 +105,17 @@ class Roster:
         if not is_outdated:
             record.update(message, event, directory)
 
-    def list_rows(self) -> dict[RowKey, set[str]]:
+    def list_rows(self, room: RoomState) -> dict[RowKey, set[str]]:
         """Return each row, with the users who follow its list."""
         rows = defaultdict[RowKey, set[str]](set)
         for handle, records in self._records.items():
             for queue, record in records.items():
-                rows[RowKey(queue, record.workers)].add(handle)
+                # A replaced worker's last events name an old list, whose row would fill with waiting jobs.
+                declarations = room.declarations.get(queue_digest(room.id, queue), ())
+                was_declared = any(handle in declaration.listed.trusted for declaration in declarations)
+                binding = keep_list(declarations, set(record.workers)).binding if was_declared else None
+                workers = tuple(sorted(binding.listed.trusted)) if binding else record.workers
+                rows[RowKey(queue, workers)].add(handle)
         return rows
 
     def find_checkpoint(self, key: RowKey) -> Checkpoint | None:

@@ -22,6 +22,7 @@ from unibus._util.tasks import cancel_tasks, retrieve_exception, wait_first
 from unibus.client._bots.chains import handling
 from unibus.client._bots.handlers import is_last_attempt, on_stuck_thread
 from unibus.client._queues import failures
+from unibus.client._queues.declarations import check_may_work
 from unibus.client._queues.events import (
     MAX_PROGRESS_BYTES,
     NO_PLACE,
@@ -119,7 +120,7 @@ def new_worker_id() -> str:
 
 
 class Worker:
-    """One worker. `reopen` loads the queue's state again, after a restore or a revocation has invalidated the state."""
+    """One worker. `reopen` loads the queue's state again, after the follower has found the state outdated."""
 
     def __init__(
         self,
@@ -177,10 +178,19 @@ class Worker:
                 async with asyncio.timeout(LEAVE_TIMEOUT):
                     await self._queue.send(self._build_update(leave=True), self._follower.precondition)
 
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stop.is_set() or not self._queue.may_work
+
     async def _watch_stop(self) -> None:
-        await self._stop.wait()
-        while any(run.task or run.result for run in self._runs.values()):
-            await self._wait_for_change(inf)
+        """Return once the last job has ended after `stop`. Raise then if a declaration has stopped this worker."""
+        while True:
+            await wait_first(self._stop.wait(), self._queue.wait_until(lambda: not self._queue.may_work))
+            while self._is_stopping and any(run.task or run.result for run in self._runs.values()):
+                await self._wait_for_change(inf)
+            if self._stop.is_set():
+                return
+            check_may_work(self._queue)  # a further declaration can let the worker continue
 
     def wake(self) -> None:
         """Look for something to send."""
@@ -222,7 +232,7 @@ class Worker:
                 del self._runs[key]
 
         # 2. Start the jobs that this worker holds, as far as it has free slots.
-        free = 0 if self._leaving or self._stop.is_set() else self._limits.concurrency - len(self._tasks)
+        free = 0 if self._leaving or self._is_stopping else self._limits.concurrency - len(self._tasks)
         for key, job in held.items():
             run = self._runs.get(key) or self._runs.setdefault(key, _JobRun(job, message=claimed.get(key)))
             run.job = job
@@ -409,7 +419,7 @@ class Worker:
         return self._state.through < self._last_sent
 
     def _count_free(self) -> int:
-        if self._stop.is_set() or self._is_behind:
+        if self._is_stopping or self._is_behind:
             return 0
         busy = sum(1 for run in self._runs.values() if not run.result and (run.is_held or run.task))
         return max(0, self._limits.concurrency - busy - len(self._stuck_threads))
@@ -457,6 +467,8 @@ class Worker:
             renew = tuple(state.held_by(self._id))
         elif self._is_behind:
             return None
+        elif not self._queue.may_work:
+            pass  # the others would trust a checkpoint of this worker, which may lack their jobs
         elif state.requested_purges:
             return state.requested_purges[0]
         elif self._follower.delayed.update_first_job() or self._needs_checkpoint():

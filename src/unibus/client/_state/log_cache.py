@@ -31,6 +31,7 @@ from unibus.model.log_heads import LogHeads
 from unibus.model.records import room_log
 from unibus.model.room import VerifiedRoom
 from unibus.model.room.deletions import Deletions
+from unibus.model.room.queues import Declaration, WorkerList
 from unibus.model.room.state import EpochState, PendingMember
 
 _MAC_BYTES = 32
@@ -40,7 +41,7 @@ _CLASSES = {
     for cls in (
         *(Head, LogHeads, DeviceId),
         *(Directory, UserEntry, HostEntry, UserKey, DeviceEntry, DeviceCard, InviteEntry),
-        *(VerifiedRoom, EpochState, PendingMember, Deletions, RoomRetention, RoomTopic),
+        *(VerifiedRoom, EpochState, PendingMember, Deletions, Declaration, WorkerList, RoomRetention, RoomTopic),
     )
 }
 

@@ -22,6 +22,7 @@ from unibus.crypto.heads import Head
 from unibus.errors import ConstraintError, UnknownUserError
 from unibus.model.bodies import (
     Epoch,
+    LogNote,
     LogUpgrade,
     RoomAccept,
     RoomArchive,
@@ -36,6 +37,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.records import Record, check_chain, room_log
+from unibus.model.room.queues import Declaration, read_workers_note
 from unibus.model.room.rules import check_room_record
 from unibus.model.room.state import WRITERS, EpochState, PendingMember, RoomState, added_member
 
@@ -96,6 +98,8 @@ class VerifiedRoom(RoomState):
                 self._set_role(user, None, record)
             case RoomLeave(successor=successor):
                 self._leave(record, signer, successor)
+            case LogNote():
+                self._declare_workers(record, body, signer, directory)
             case LogUpgrade(level=level):
                 self.level = level
                 self._level_raised_by = directory.handle_of(signer)
@@ -106,6 +110,15 @@ class VerifiedRoom(RoomState):
         self.directory_sequence = record.directory.sequence if record.directory else self.directory_sequence
         self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
+
+    def _declare_workers(self, record: Record, note: LogNote, signer: str, directory: Directory) -> None:
+        content = read_workers_note(note)
+        if content is None or record.directory is None:
+            return
+        digest, listed = content
+        if self.may_declare_workers(signer, digest, directory, record.directory.sequence):
+            declaration = Declaration(directory.handle_of(signer), self._is_group_owner(signer), listed)
+            self.declarations[digest] = (*self.declarations.get(digest, ()), declaration)
 
     def _add(self, record: Record, user: str, role: RoomRole, directory: Directory) -> None:
         if self.needs_consent(record, directory):

@@ -14,6 +14,7 @@ from unibus.model.log_heads import LogHeads
 from unibus.model.names import direct_handles
 from unibus.model.records import Record
 from unibus.model.room.deletions import Deletions
+from unibus.model.room.queues import Declaration
 
 UNLIMITED_RETENTION = RoomRetention()
 WRITERS: frozenset[RoomRole] = frozenset({"owner", "member"})
@@ -77,6 +78,7 @@ class RoomState:
         self.added_at: dict[str, int] = {}  # Unix time at which each user last became a member
         self.epochs: dict[int, EpochState] = {}
         self.deletions = Deletions()
+        self.declarations: dict[str, tuple[Declaration, ...]] = {}  # by `queue_digest`, oldest first
         self.directory_sequence = 0  # of the directory head that the last record references
         self.created = 0  # Unix seconds
         self.archived = 0
@@ -271,6 +273,20 @@ class RoomState:
     def may_write(self, user: str, directory: DirectoryState) -> bool:
         """Return whether `user` currently has write access."""
         return not self.archived and self.role(user, directory) in WRITERS
+
+    def may_declare_workers(self, user: str, digest: str, directory: DirectoryState, sequence: int) -> bool:
+        """Return whether a writer may name a queue's workers: as an owner or a worker, or if no worker can write.
+
+        `sequence` is the directory's record at which the workers must be active.
+        """
+        earlier = self.declarations.get(digest)
+        entries = map(directory.owner_of, earlier[-1].listed.workers if earlier else ())
+        users = {entry.user for entry in entries if entry and directory.active_at(entry.user, sequence)}
+        workers = {worker for worker in users if self.roles.get(worker) in WRITERS}
+        return not workers or user in workers or self._is_group_owner(user)
+
+    def _is_group_owner(self, user: str) -> bool:
+        return self.roles.get(user) == "owner" and not self.is_direct  # anyone can start a direct room
 
     def rotation_due(self, directory: DirectoryState) -> bool:
         """Return whether a former member or revoked device has the current key, which must then be rotated."""

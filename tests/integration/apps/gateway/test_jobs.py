@@ -403,7 +403,7 @@ async def test_token_add_grants_queues_and_nothing_else(app_bus, shop, http):
     add = ("gateway", "token", "add", secrets.token_hex(4))
     queue = f"--queue={shop.room.name}/mail"
     for flags, status, text in (
-        ((queue,), 2, "--worker"),
+        ((queue,), 1, "unibus queue workers"),
         (("--write=ops", "--worker=ada"), 2, "--queue"),
         (("--queue=mail", "--worker=ada"), 2, "orders/mail"),
         ((f"{queue}!", "--worker=ada"), 1, "invalid queue name"),
@@ -419,6 +419,23 @@ async def test_token_add_grants_queues_and_nothing_else(app_bus, shop, http):
 
 
 @pytest.mark.root
+async def test_a_token_without_workers_follows_an_owners_declaration(app_bus, shop, http):
+    async def shout(job):
+        return job.text.upper()
+
+    await shop.room.queue("mail").set_workers("ada")
+    (token,) = app_bus.app.run_json("gateway", "token", "add", secrets.token_hex(4), f"--queue={shop.room.id}/mail")
+    path = f"/v1/jobs/{shop.room.id}/mail"
+    job_id = await submit(http, path, headers=bearer(token["token"]))
+    async with working(shop.room.queue("mail"), shout):
+        await wait_for_state(shop.room.queue("mail"), job_id, "done")
+
+    async def read_result():
+        return (await call(http.get(f"{path}/{job_id}", headers=bearer(token["token"]))))["result"]
+
+    assert (await eventually(read_result))["text"] == "TEA"
+
+
 async def test_node_example(app_bus, shop):
     example = str(ROOT / "examples/jobs.mjs")
     secret = shop.add_token(secrets.token_hex(4), workers=["app"])

@@ -288,19 +288,21 @@ def test_list_needs_no_workers_and_shows_a_mistyped_queue(
     ada: CliUser, add_user: Callable[[str], CliUser], room: str
 ) -> None:
     bob = add_user("bob")
-    ada.run_ok("room", "add", room, "bob")
+    pool = add_user("pool")
+    for handle in ("bob", "pool"):
+        ada.run_ok("room", "add", room, handle)
     assert "no worker has started" in bob.run("queue", "list", room).err
-    with worker(ada, room) as process:
+    with worker(pool, room) as process:
         read_until(process, "working on queue")
     bob.run_ok("queue", "submit", room, "--queue=q", "--no-wait", "hello")
     job_id = bob.run_ok("queue", "submit", room, "--queue=qq", "--no-wait", "lost").strip()
 
     header, served, mistyped = (line.split() for line in bob.run_ok("queue", "list", room).splitlines())
     assert header == ["QUEUE", "WORKERS", "WAITING", "RUNNING", "FAILED", "DELAYED", "OLDEST"]
-    assert (served[:5], served[-1]) == (["q", "ada", "1", "0", "0"], "s")
+    assert (served[:5], served[-1]) == (["q", "pool", "1", "0", "0"], "s")
     assert mistyped[:5] == ["qq", "(none)", "1", "0", "0"]
     assert [queue["waiting"] for queue in bob.run_json("queue", "list", room)] == [None, None]
-    assert [queue["waiting"] for queue in bob.run_json("queue", "list", room, "--worker=ada")] == [1, None]
+    assert [queue["waiting"] for queue in bob.run_json("queue", "list", room, "--worker=pool")] == [1, None]
     assert "not a user" in bob.run_error("queue", "list", room, "--worker=nobody")
 
     (job,) = bob.run_json("queue", "show", room, "--queue=qq")
@@ -310,10 +312,14 @@ def test_list_needs_no_workers_and_shows_a_mistyped_queue(
     assert "qq" not in bob.run_ok("queue", "list", room)
 
     label, _, row, total = bob.run_quiet("queue", "show", room, "--queue=q").splitlines()
-    assert (label, row.split()[-1], total) == ("workers: ada", "hello", "1 waiting, 0 running, 0 failed")
+    assert (label, row.split()[-1], total) == ("workers: pool", "hello", "1 waiting, 0 running, 0 failed")
     (job,) = bob.run_json("queue", "show", room, "--queue=q")
-    assert job["workers"] == ["ada"]
-    assert "if you trust ada" in bob.run_error("queue", "show", room, job["job_id"], "--queue=q")
+    assert job["workers"] == ["pool"]
+    assert "if you trust pool" in bob.run_error("queue", "show", room, job["job_id"], "--queue=q")
+
+    ada.run_ok("queue", "workers", room, "--queue=q", "pool")
+    assert [queue["waiting"] for queue in bob.run_json("queue", "list", room)] == [1]
+    assert bob.run_json("queue", "show", room, job["job_id"], "--queue=q")[0]["state"] == "waiting"
 
     bob.run_ok("queue", "submit", room, "--queue=qq", "--no-wait", "lost")
     bob.run_ok("queue", "submit", room, "--queue=qq", "--no-wait", "--delay=1d", "lost")

@@ -122,8 +122,9 @@ class JobRoutes:
         try:
             job = await self._bus.call(poll_job(room.queue(queue.name, workers=queue.workers), job_id, before_read))
         except UnlistedWorkersError as error:  # a 404 would say that the job is gone
+            trusted = ", ".join(queue.workers) or "the declared workers"
             raise ForbiddenError(
-                f"token {token.name!r} trusts only the results of {', '.join(queue.workers)}, but only other users "
+                f"token {token.name!r} trusts only the results of {trusted}, but only other users "
                 f"run queue {queue.name}: check the token's --worker"
             ) from error
         is_own = job.message.sender_id == (await self._bus.client()).user_id and job.message.source == token.source

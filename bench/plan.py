@@ -63,6 +63,8 @@ class Plan:
     backup_store_megabytes: int = 1000
     large_fleets: tuple[tuple[int, int], ...] = ((1000, 5), (3000, 60))  # machines, and seconds between their reports
     growth_window: float = 120.0  # seconds
+    keyed_seconds: float = 60.0  # per round; long enough to use up the node's bursts
+    keyed_rounds: int = 3
 
 
 QUICK = Plan(
@@ -121,4 +123,5 @@ QUICK = Plan(
     backup_store_megabytes=120,
     large_fleets=((10, 5),),
     growth_window=10.0,
+    keyed_seconds=2.0,
 )

@@ -80,7 +80,7 @@ class UnibusBackend(BaseTaskBackend):
         call = job.message.json(Call)
         if (task := call.find_task()) is None:
             raise TaskResultDoesNotExist(result_id)
-        reply = job.reply.json() if job.reply else {"attempts": job.attempts, "value": None}
+        reply: dict[str, Any] = job.reply.json() if job.reply else {"attempts": job.attempts, "value": None}
         task = task.using(queue_name=queue_name, backend=self.alias)
         result = self._describe(task, call, job_id, job.state, job.message.sent_at, reply["attempts"])
         if job.error:

@@ -77,10 +77,10 @@ async def publish(connection: MemberConnection, body: bytes) -> None:
             await asyncio.sleep(0.05)
 
 
-async def read(connection: MemberConnection) -> DeliveryReader:
+async def read(connection: MemberConnection, **fields: object) -> DeliveryReader:
     """Open a delivery from the start, with retries."""
     async with asyncio.timeout(30):
-        while "error" in (delivery := await connection.read()).response:  # noqa: ASYNC110 - there is no event to wait for
+        while "error" in (delivery := await connection.read(**fields)).response:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.05)
     return delivery
 
@@ -104,6 +104,16 @@ async def test_delivery_across_nodes(tmp_path: Path) -> None:
             assert harness.broker.status().consumers == 1
             assert "invalid callout request" not in {entry["event"] for entry in harness.log.entries}
         assert cluster.policy.calls.qsize() == 3 + 2 * 3  # three logins, and two checks per delivery
+
+        # A lookup through one node sees the frame that its user has just stored through another.
+        lookup = {"last_of": (await read(alice_conn, own=True)).token}
+        stored = await second_conn.publish()
+
+        async def look_up() -> dict[str, object] | None:
+            response = await alice_conn.request_delivery(lookup)
+            return None if "error" in response else response  # a new replica is unverified at first
+
+        assert await eventually(look_up) == {"seq": stored["seq"]}
         await one.broker.announce({alice.user}, read_record(DirectoryBuilder().records[0]), {})
         for broker in (one.broker, three.broker):
             await broker.disconnect(alice.user)

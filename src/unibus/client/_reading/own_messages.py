@@ -71,8 +71,9 @@ class OwnMessageFollower:
         """
         request = dump_json({"last_of": delivery.token})
         with suppress(NatsError, OSError, UnibusError):
-            reply = await delivery.connection.request(control(self._user, DELIVER), request, WAIT_TIMEOUT)
-            match parse_reply(reply):
+            # `BrokerConnection.request` would notice a disconnect sooner, but starts two tasks for each key.
+            reply = await delivery.connection.nats.request(control(self._user, DELIVER), request, timeout=WAIT_TIMEOUT)
+            match parse_reply(reply.data):
                 case {"seq": int(sequence)}:
                     return delivery.numbering.number(sequence)
         return None

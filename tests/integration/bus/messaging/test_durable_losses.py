@@ -157,6 +157,7 @@ async def test_a_report_of_loss_does_not_look_like_catching_up(scenario: Scenari
 
 
 async def test_lag_is_the_age_of_the_first_unread_message(scenario: Scenario) -> None:
+    await scenario.room.send("older")
     await scenario.run_reader()
     before_send = time.time()
     await asyncio.gather(*map(scenario.room.send_nowait, ("read", "unread")))

@@ -1,6 +1,8 @@
 """A backend for Django's tasks framework, and its worker. The Python guide says how to set them up."""
 
+# Django has no type annotations.
 # mypy: disable-error-code="import-untyped, misc"
+# pyright: reportIncompatibleMethodOverride=false
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -60,7 +62,7 @@ class UnibusBackend(BaseTaskBackend):
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult:
         """Return once the job is stored."""
         self.validate_task(task)
-        call = Call(task=task.module_path, args=normalize_json(args), kwargs=normalize_json(kwargs))
+        call = Call.model_validate(normalize_json({"task": task.module_path, "args": args, "kwargs": kwargs}))
         job_id = self._open_queue(task.queue_name).enqueue(call, at=task.run_after)
         result = self._describe(task, call, job_id, "waiting", timezone.now())
         task_enqueued.send(type(self), task_result=result)

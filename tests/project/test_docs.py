@@ -164,7 +164,7 @@ def test_subject_table() -> None:
         "inbox_prefix": {subjects.inbox_prefix("<user>") + ".>"},
     }
     assert set(expected) == builders
-    assert {row[0].strip("`") for row in rows("NATS")} == {subjects.FLOW_CONTROL}.union(*expected.values())
+    assert {row[0].strip("`") for row in rows("NATS")} == {*subjects.FLOW_CONTROL}.union(*expected.values())
 
 
 def test_subject_permissions() -> None:

@@ -9,6 +9,7 @@
     ev.<user>                    announcements to one user: a log has a new head
     _INBOX_<user>.>              that user's replies
     $JS.FC.ROOMS.<c>.<t>         flow control replies from a delivery's reader; both parts are unguessable
+    $JS.FC.<d>.<a>.ROOMS.<c>.<t> the same with a domain and an account's hash, which nats-server 2.16 adds
 """
 
 STREAM = "ROOMS"
@@ -16,7 +17,7 @@ STORED = "room.*.msg.*"
 ALL = "all"
 """The recipient of a signal to the whole room. No user has this name, because an nkey begins with `U`."""
 DELIVER = "deliver"
-FLOW_CONTROL = f"$JS.FC.{STREAM}.*.*"
+FLOW_CONTROL = (f"$JS.FC.{STREAM}.*.*", f"$JS.FC.*.*.{STREAM}.*.*")
 
 
 def room_messages(room: str, sender: str = "*") -> str:

@@ -47,7 +47,7 @@ def jay(tmp_path: Path) -> Path:
 
 @pytest.mark.timeout(300)
 async def test_vectors(node: str) -> None:
-    files = ("vectors.test.js", "blobs.test.js", "devices.test.js", "questions.test.js")
+    files = ("vectors.test.js", "blobs.test.js", "delivery.test.js", "devices.test.js", "questions.test.js")
     status, output = await run(node, "--test", "--test-reporter=tap", *files)
     assert status == 0, output
     passed = re.search(r"^# pass (\d+)$", output, re.MULTILINE)

@@ -9,12 +9,15 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from unibus.errors import UpgradeRequiredError
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER, Numbering
 
 IDLE_HEARTBEAT_INTERVAL = 2.0  # seconds; must match the node's consumer configuration
 IDLE_TIMEOUT = 2.5 * IDLE_HEARTBEAT_INTERVAL
 _ACK_SUBJECT = re.compile(
-    r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})\.([0-9]{1,20})"
+    r"\$JS\.ACK\.(?P<domain_and_account>[^.]+\.[^.]+\.)?[^.]+\.[^.]+\.[0-9]+"
+    r"\.(?P<sequence>[0-9]{1,20})\.(?P<consumer_sequence>[0-9]{1,20})\.(?P<time>[0-9]{1,20})\.(?P<pending>[0-9]{1,20})"
+    r"(?(domain_and_account)(?:\..+)?)"  # nats-server reserves further tokens in the long form
 )
 _NUMBER = re.compile(r"[0-9]{1,20}")
 
@@ -65,20 +68,32 @@ class DeliveryState:
         self._consumer_sequence = 0
 
     def step(self, subject: str, reply: str, headers: Mapping[str, str] | None, data: bytes) -> DeliveryAction:
-        """Return the action for one NATS message, or None to ignore it."""
+        """Return the action for one NATS message, or None to ignore it.
+
+        Raises:
+            UpgradeRequiredError: The message is a frame in an unknown format.
+        """
         metadata = _ACK_SUBJECT.fullmatch(reply)
         if metadata is None:
-            return self._handle_status(reply, headers) if headers and headers.get("Status") else None
+            if headers and headers.get("Status"):
+                return self._handle_status(reply, headers)
+            if reply.startswith("$JS.ACK."):  # members cannot choose such a reply subject
+                raise UpgradeRequiredError(
+                    f"cannot read what nats-server delivers, because the reply subject {reply!r:.200} has an unknown "
+                    "format: upgrade unibus, or ask the operator to run a tested version of nats-server"
+                )
+            return None
         # A stored message is a frame even if it has status headers, which its publisher controls.
-        sequence = self.numbering.number(int(metadata[1]))
-        consumer_sequence = int(metadata[2])
+        sequence = self.numbering.number(int(metadata["sequence"]))
+        consumer_sequence = int(metadata["consumer_sequence"])
         if consumer_sequence != self._consumer_sequence + 1:
             return Reopen()
         self._consumer_sequence = consumer_sequence
         if sequence <= self.last_sequence:
             return None
         self.last_sequence = sequence
-        return DeliveredFrame(sequence, subject, data, int(metadata[4]), min(int(metadata[3]) // 1000, MAX_NUMBER))
+        stored_at = min(int(metadata["time"]) // 1000, MAX_NUMBER)
+        return DeliveredFrame(sequence, subject, data, int(metadata["pending"]), stored_at)
 
     def _handle_status(self, reply: str, headers: Mapping[str, str]) -> DeliveryAction:
         if headers["Status"] != "100":

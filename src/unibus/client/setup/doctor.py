@@ -27,11 +27,19 @@ from unibus.client._logs.unknown_devices import describe_unknown_device, find_un
 from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
 from unibus.client._state.trust_store import TrustStore, check_writable
+from unibus.client.setup.delivery_probe import probe_delivery
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.crypto.identity import IdentityKeys
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import DeviceId
-from unibus.errors import CertificateRejectedError, NotFoundError, UnibusError, UnknownUserError, VerificationError
+from unibus.errors import (
+    CertificateRejectedError,
+    NotFoundError,
+    UnibusError,
+    UnknownUserError,
+    UpgradeRequiredError,
+    VerificationError,
+)
 from unibus.model.api.health import BriefHealth, BrokerStatus, Health
 from unibus.model.api.schemas import BusView
 from unibus.model.directory import Directory
@@ -123,7 +131,9 @@ async def _run_signed_checks(
                 health = await api.get_health(node)
                 yield _check_http(node, health)  # replaces the earlier result
             yield check_broker(health.broker)
-            yield check_storage(health)
+            yield (storage := check_storage(health))
+            # In a store that is too large, reading an old frame can stall every room.
+            rooms = [] if storage.status == "warn" else (await api.list_rooms("")).rooms
             replica = LogReplica(api, TrustStore(), bus, identity.device)
             directory = await replica.sync_directory()
             if ca_check := _check_node_ca(node, view, directory):
@@ -149,7 +159,7 @@ async def _run_signed_checks(
             ]
         else:
             login = identity.nats_login(bus, replica.user)
-            transports = await _check_transports(node, view, tls, node_ca, login)
+            transports = await _check_transports(node, view, tls, node_ca, login, replica.user, rooms)
             checks = [_check_recovery(directory, replica.user), *transports]
         for check in (state_check, *checks, *_check_unknown_devices(directory, identity.device, state)):
             yield check
@@ -311,7 +321,13 @@ async def _check_state(api: ControlApi, path: Path, bus: str, device: DeviceId) 
 
 
 async def _check_transports(
-    node: URL, view: BusView, tls: ssl.SSLContext | None, node_ca: NodeCaContext | None, login: NatsLogin
+    node: URL,
+    view: BusView,
+    tls: ssl.SSLContext | None,
+    node_ca: NodeCaContext | None,
+    login: NatsLogin,
+    user: str,
+    rooms: list[str],
 ) -> list[Check]:
     cleartext = "not used, because it would be cleartext"
     checks = {
@@ -322,28 +338,32 @@ async def _check_transports(
         addresses = nats_addresses(node, view, tls, node_ca=node_ca)
     except TlsDowngradedError as error:
         return [Check("nats", "fail", f"{error.message}; start it with --nats-relay on"), checks["websocket"]]
-    failures = await asyncio.gather(*(_try_login(address, login) for address in addresses))
+    attempts = (_try_transport(address, login, user, rooms) for address in addresses)
+    failures = await asyncio.gather(*attempts)
     for address, failure in zip(addresses, failures, strict=True):
         name = "websocket" if address.is_websocket else "nats"
-        if failure:
+        if isinstance(failure, UpgradeRequiredError):
+            checks[name] = Check(name, "fail", failure.message)
+        elif failure:
             checks[name] = Check(name, "fail" if all(failures) else "warn", f"{failure}; {_TRANSPORT_FIXES[name]}")
         else:
             checks[name] = Check(name, "ok", f"logged in at {address}")
     return list(checks.values())
 
 
-async def _try_login(address: NatsAddress, login: NatsLogin) -> str | None:
-    """Return why logging in fails, or None if it works."""
+async def _try_transport(
+    address: NatsAddress, login: NatsLogin, user: str, rooms: list[str]
+) -> str | UpgradeRequiredError | None:
+    """Return why logging in fails, the error if no frame of `rooms` can be parsed, or None if both work."""
 
     async def connect(address: NatsAddress, _on_challenge: Callable[[], None]) -> BrokerConnection:
-        rooms = frozenset[str]()
         return await open_connection(
             login,
             address.url,
             address.tls,
             proxy=address.proxy,
-            rooms=rooms,
-            writable_rooms=rooms,
+            rooms=frozenset(),
+            writable_rooms=frozenset(),
             on_event=lambda _: None,
         )
 
@@ -353,5 +373,10 @@ async def _try_login(address: NatsAddress, login: NatsLogin) -> str | None:
             _, connection = await dialer.dial([address])
     except NatsError, OSError, UnibusError:
         return dialer.failure
-    await connection.close()
+    try:
+        await probe_delivery(connection, user, rooms)
+    except UpgradeRequiredError as error:
+        return error
+    finally:
+        await connection.close()
     return None

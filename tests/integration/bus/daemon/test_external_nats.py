@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import shutil
 import signal
 from collections.abc import AsyncIterator
@@ -77,6 +78,20 @@ async def test_remote_client_uses_the_encrypted_line(data_dir: Path, external: N
             await room.send("hello")
             assert await reader.wait_for(1) == ["hello"]
             assert (await nats_url(ada)).scheme == "wss"
+
+
+async def test_long_reply_subjects_of_nats_server_2_16(tmp_path: Path, data_dir: Path) -> None:
+    home = tmp_path / "operator"
+    config = configuration(home, await generate_config(tmp_path, data_dir), "feature_flags { js_ack_fc_v2: true }")
+    payloads = [os.urandom(900_000) for _ in range(8)]  # nats-server waits for flow control after 2 MB
+    async with nats_server(home, config) as server, run_daemon(data_dir, server.url) as daemon:
+        endpoint = BusEndpoint(daemon.url, data_dir)
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada, asyncio.timeout(TIMEOUT):
+            room = await ada.create_room("ops")
+            for payload in payloads:
+                await room.send(payload)
+            assert [message.data async for message in room.messages("start", follow=False)] == payloads
 
 
 async def test_messaging_through_the_cli(tmp_path: Path, data_dir: Path, external: NatsServer) -> None:

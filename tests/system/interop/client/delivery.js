@@ -8,7 +8,8 @@ import { randomBytes } from "node:crypto";
 import { ProtocolError } from "./encoding.js";
 
 const IDLE_TIMEOUT = 5_000; // milliseconds
-const ACK_SUBJECT = /^\$JS\.ACK\.[^.]+\.[^.]+\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
+const SHORT_ACK = /^\$JS\.ACK(?:\.[^.]+){2}\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
+const LONG_ACK = /^\$JS\.ACK(?:\.[^.]+){4}\.\d+\.(\d+)\.(\d+)\.\d+\.\d+(?:\.|$)/; // with a domain and an account
 
 /**
  * Yield `{number, subject, data}` for each frame after number `after`. When resuming, call `onLoss` once for each
@@ -60,18 +61,23 @@ async function* readDelivery(connection, subscription) {
   for (let last = 0; ;) {
     const message = await nextWithTimeout(IDLE_TIMEOUT, messages.next());
     if (message === null) return;
-    const frame = ACK_SUBJECT.exec(message.reply ?? "");
+    const reply = message.reply ?? "";
+    const frame = SHORT_ACK.exec(reply) ?? LONG_ACK.exec(reply);
     const status = message.headers?.code || Number(message.headers?.get("Status")) || 0;
     if (frame && !status) {
       if (Number(frame[2]) !== last + 1) return;
       last += 1;
       yield { seq: Number(frame[1]), subject: message.subject, data: Buffer.from(message.data) };
     } else if (status === 100) {
-      if (message.reply?.startsWith("$JS.FC.")) connection.publish(message.reply);
+      if (reply.startsWith("$JS.FC.")) connection.publish(reply);
       if (Number(message.headers.get("Nats-Last-Consumer") || 0) > last) return;
       const stalled = message.headers.get("Nats-Consumer-Stalled");
       if (stalled.startsWith("$JS.FC.")) connection.publish(stalled);
-    } else if (status) return;
+    } else if (status) {
+      return;
+    } else if (reply.startsWith("$JS.ACK.")) {
+      throw new ProtocolError("upgrade-required", `a frame's reply subject has an unknown format: ${reply}`);
+    }
   }
 }
 

@@ -3,6 +3,7 @@
 import pytest
 
 from unibus.client._reading.delivery import DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
+from unibus.errors import UpgradeRequiredError
 
 SUBJECT = "room.plans.msg.UABC"
 STORED_AT = 1700000000000000
@@ -42,11 +43,9 @@ def test_processed_frame_is_skipped() -> None:
 @pytest.mark.parametrize(
     "reply",
     [
-        "",
-        "elsewhere",
         "$JS.ACK.ROOMS.consumer.1.5.1.0",
+        "$JS.ACK._.account.ROOMS.consumer.1.5.1.0",
         "$JS.ACK.ROOMS.consumer.1.5.1.0.0.0",
-        "$JS.NAK.ROOMS.consumer.1.5.1.0.0",
         ack("-1", 1),
         ack("", 1),
         ack("²", 1),
@@ -56,7 +55,20 @@ def test_processed_frame_is_skipped() -> None:
         ack(1, 1, "9" * 5000),
     ],
 )
-def test_malformed_reply_subject_is_ignored(reply: str) -> None:
+def test_frame_with_an_unknown_reply_subject_is_an_error(reply: str) -> None:
+    with pytest.raises(UpgradeRequiredError, match="unknown format: upgrade unibus"):
+        DeliveryState(0).step(SUBJECT, reply, None, b"what?")
+
+
+@pytest.mark.parametrize("suffix", ["", ".later.tokens"])
+@pytest.mark.parametrize("domain", ["_", "hub", "7"])
+def test_reply_subject_with_a_domain_and_an_account(domain: str, suffix: str) -> None:
+    reply = ack(5, 1, 3).replace("ACK.", f"ACK.{domain}.account.") + suffix
+    assert DeliveryState(0).step(SUBJECT, reply, None, b"five") == DeliveredFrame(5, SUBJECT, b"five", 3, STORED_AT)
+
+
+@pytest.mark.parametrize("reply", ["", "elsewhere", "$JS.NAK.ROOMS.consumer.1.5.1.0.0"])
+def test_message_that_is_no_frame_is_ignored(reply: str) -> None:
     state = DeliveryState(0)
     assert state.step(SUBJECT, reply, None, b"what?") is None
     assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0, STORED_AT)

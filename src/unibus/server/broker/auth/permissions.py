@@ -39,7 +39,7 @@ def permissions_for(grants: Grants, node: str | None = None) -> Permissions:
             *(node_local(subjects.room_messages(room, user), node) for room in grants.write),
             *(subjects.room_signals(room, user, "*") for room in grants.write),
             node_local(subjects.control(user, subjects.DELIVER), node),
-            node_local(subjects.FLOW_CONTROL, node),
+            *(node_local(subject, node) for subject in subjects.FLOW_CONTROL),
         ),
         subscribe=(
             f"{subjects.inbox_prefix(user)}.>",

@@ -16,7 +16,8 @@ WINDOW_MESSAGES = 1_000
 _OVERLAP_SECONDS = 0.05
 _IDLE_SECONDS = 5.0
 """Seconds after which an unused subscription is replaced too: messages that nats-server drops can use up its limit."""
-_SUBJECT = re.compile(rf"(\$JS\.FC\.{STREAM}\.[\w-]{{1,64}}\.[\w-]{{1,64}})(?:\.|\Z)", re.ASCII)
+_NAME = r"[\w-]{1,64}"
+_SUBJECT = re.compile(rf"(\$JS\.FC\.(?:{_NAME}\.{_NAME}\.)?{STREAM}\.{_NAME}\.{_NAME})(?:\.|\Z)", re.ASCII)
 
 
 async def forward_flow_control(members: Client, core: Client, node: str | None) -> None:
@@ -33,14 +34,17 @@ async def forward_flow_control(members: Client, core: Client, node: str | None) 
         if match := _SUBJECT.match(message.subject):
             await core.publish(match[1])
 
-    previous: Subscription | None = None
+    previous: list[Subscription] = []
     while True:
         used.clear()
-        current = await members.subscribe(node_local(FLOW_CONTROL, node), cb=forward)
-        await current.unsubscribe(limit=WINDOW_MESSAGES)
+        current = []
+        for subject in FLOW_CONTROL:
+            subscription = await members.subscribe(node_local(subject, node), cb=forward)
+            await subscription.unsubscribe(limit=WINDOW_MESSAGES)
+            current.append(subscription)
         await asyncio.sleep(_OVERLAP_SECONDS)
-        if previous is not None:
-            await previous.unsubscribe()
+        for subscription in previous:
+            await subscription.unsubscribe()
         previous = current
         await asyncio.sleep(WINDOW_SECONDS - _OVERLAP_SECONDS)
         with contextlib.suppress(TimeoutError):

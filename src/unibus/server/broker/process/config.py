@@ -4,6 +4,7 @@ Every string is quoted and escaped, so no value can inject syntax. The daemon's 
 only secret is the route password.
 """
 
+import itertools
 import json
 import os
 import re
@@ -65,7 +66,7 @@ UNLIMITED_BYTES = 1 << 60
 
 EXPORTED_SUBJECTS = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
 """The subjects that members receive from CORE. Both are stream imports: nothing flows the other way."""
-INGEST_SUBJECTS = (subjects.STORED, subjects.control("*", subjects.DELIVER), subjects.FLOW_CONTROL)
+INGEST_SUBJECTS = (subjects.STORED, subjects.control("*", subjects.DELIVER), *subjects.FLOW_CONTROL)
 """The subjects on which members publish to the ingest service."""
 
 
@@ -120,7 +121,12 @@ def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequen
 
 
 def _node_mappings(node: str) -> dict[str, str]:
-    return {subject: node_local(subject.replace("*", "$1", 1).replace("*", "$2"), node) for subject in INGEST_SUBJECTS}
+    return {subject: node_local(_number_wildcards(subject), node) for subject in INGEST_SUBJECTS}
+
+
+def _number_wildcards(subject: str) -> str:
+    numbers = itertools.count(1)
+    return re.sub(r"\*", lambda _: f"${next(numbers)}", subject)
 
 
 def _operator_account(users: Sequence[str], subject: str) -> dict[str, object]:
@@ -173,6 +179,7 @@ def render(options: BrokerOptions, keys: BrokerKeys, port: int, max_store: int) 
             "host": options.host,
             "port": port,
             "logtime": False,
+            "feature_flags": {"js_ack_fc_v2": False},  # installed clients may read only the short reply subjects
             "max_payload": options.max_payload,
             "max_control_line": MAX_CONTROL_LINE,
             "max_connections": options.connections,

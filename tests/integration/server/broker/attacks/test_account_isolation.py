@@ -136,7 +136,7 @@ async def test_forbidden_subscriptions_receive_nothing(scenario: Scenario) -> No
     mallory, bob = scenario.mallory, scenario.bob
     forbidden = [
         *(">", "*", "*.>", "room.>", "room.*.msg.*", "room.*.sig.>", "dlv.>", "ev.>", "ctl.>", "_INBOX.>", "_R_.>"),
-        *("$JS.>", "$JS.API.>", "$JS.EVENT.>", "$JS.ACK.>", subjects.FLOW_CONTROL, "$SYS.>", "$KV.>", "$O.>"),
+        *("$JS.>", "$JS.API.>", "$JS.EVENT.>", "$JS.ACK.>", *subjects.FLOW_CONTROL, "$SYS.>", "$KV.>", "$O.>"),
         subjects.room_messages(ROOM, mallory.member.user),
         subjects.room_messages(OTHER_ROOM),
         subjects.room_signals(OTHER_ROOM),

@@ -17,6 +17,7 @@ def test_a_member_gets_its_own_subjects() -> None:
         f"room.{ROOM}.sig.{USER}.*",
         f"ctl.{USER}.deliver",
         "$JS.FC.ROOMS.*.*",
+        "$JS.FC.*.*.ROOMS.*.*",
     )
     assert result.subscribe == (
         f"_INBOX_{USER}.>",
@@ -33,7 +34,7 @@ def test_subjects_name_the_user_except_shared_ones(rooms: list[str]) -> None:
     result = permissions_for(Grants(USER, tuple(rooms), tuple(rooms)))
     broadcasts = {f"room.{room}.sig.*.all" for room in rooms}
     assert broadcasts.isdisjoint(result.publish)
-    own_subjects = {*result.publish, *result.subscribe} - {"$JS.FC.ROOMS.*.*"} - broadcasts
+    own_subjects = {*result.publish, *result.subscribe} - {"$JS.FC.ROOMS.*.*", "$JS.FC.*.*.ROOMS.*.*"} - broadcasts
     assert len(own_subjects) == 3 * len(set(rooms)) + 4
     assert all(USER in subject for subject in own_subjects)
 

@@ -23,6 +23,13 @@ def low_space_threshold(capacity: int) -> int:
     return min(max(capacity // LOW_SPACE_DIVISOR, LOW_SPACE_BYTES), capacity // 2)
 
 
+def require_spare_space(directory: Path, size: int) -> None:
+    """Raise OSError if writing `size` bytes would leave less than twice the reserve."""
+    disk = shutil.disk_usage(directory)
+    if disk.free - size < 2 * reserve_size(disk.total):
+        raise OSError(errno.ENOSPC, "the server is low on disk space")
+
+
 def open_buffer(memory_bytes: int = MEMORY_BYTES, directory: Path | None = None) -> BinaryIO:
     """Open an unnamed file for an upload or a download, which a client can keep open for as long as it likes.
 
@@ -44,7 +51,5 @@ class _Buffer(tempfile.SpooledTemporaryFile[bytes]):
 
     def write(self, data: Any) -> int:
         if self.tell() + len(data) > self._memory_bytes:
-            disk = shutil.disk_usage(self._directory or tempfile.gettempdir())
-            if disk.free - len(data) < 2 * reserve_size(disk.total):
-                raise OSError(errno.ENOSPC, "the server is low on disk space")
+            require_spare_space(self._directory or Path(tempfile.gettempdir()), len(data))
         return super().write(data)

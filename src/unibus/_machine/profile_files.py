@@ -27,6 +27,7 @@ class ProfileFile(StrEnum):
     UI_BROWSERS = "ui-browsers"
     UI_JOURNAL = "ui-journal"
     UI_SETUP = "ui-setup"  # while a server's first run is unfinished
+    UI_UNSENT = "ui-unsent"  # a directory with the local page's drafts and unsent messages
     HOSTED_USERS = "hosted"  # a directory with each one's identity, state file and files like these
 
     def beside(self, state_path: Path, name: str = "") -> Path:
@@ -46,7 +47,7 @@ def list_all(state_path: Path) -> list[Path]:
 
 
 def list_for_backup(state_path: Path) -> list[Path]:
-    """Return the files of `list_all` and of its directories, without locks, caches and unfinished writes."""
+    """Return the files of `list_all` and of its directories, without locks, caches, drafts and unfinished writes."""
     paths = []
     for path in list_all(state_path):
         paths.append(path)
@@ -57,4 +58,5 @@ def list_for_backup(state_path: Path) -> list[Path]:
 def _is_disposable(path: Path) -> bool:
     is_cached = path.parent.suffix == f".{ProfileFile.CACHE}"
     is_setup = path.suffix == f".{ProfileFile.UI_SETUP}"  # a restored bus must never offer the first run
-    return is_cached or is_setup or path.suffix == _LOCK_SUFFIX or path.name.startswith(PARTIAL_PREFIX)
+    is_unsent = path.parent.suffix == f".{ProfileFile.UI_UNSENT}"  # a restore must not send what was since discarded
+    return is_cached or is_setup or is_unsent or path.suffix == _LOCK_SUFFIX or path.name.startswith(PARTIAL_PREFIX)

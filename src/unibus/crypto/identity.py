@@ -22,6 +22,7 @@ from unibus.errors import InvalidInputError
 
 _CARD_KEY_INFO = b"unibus sealing key v1"
 _DEVICE_KEY_INFO = b"unibus device key v1"
+_UNSENT_KEY_INFO = b"unibus unsent key v1"
 CARD_TYP = "unibus-card+jws"
 SEED_FAMILY = "unibus-identity-v"
 SEED_PREFIX = f"{SEED_FAMILY}1."
@@ -127,6 +128,10 @@ class IdentityKeys(Identity):
     def cache_key(self, context: str) -> bytes:
         """Derive the key that authenticates what this device has cached in `context`. It never leaves the process."""
         return _derive(self.signing.seed, b"unibus cache key v1 " + context.encode())
+
+    def unsent_key(self) -> bytes:
+        """Derive the key that encrypts the drafts and unsent messages of this device's web interface."""
+        return _derive(self.signing.seed, _UNSENT_KEY_INFO)
 
     @property
     def seed(self) -> str:

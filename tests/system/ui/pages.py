@@ -52,6 +52,10 @@ async def say(page: Page, text: str) -> None:
     await composer(page).press("Enter")
 
 
+async def attach(page: Page, name: str, content: bytes) -> None:
+    await page.locator("[type=file]").set_input_files({"name": name, "mimeType": "text/plain", "buffer": content})
+
+
 async def press(page: Page | Locator, *buttons: str) -> None:
     for name in buttons:
         button = page.get_by_role("button", name=name, exact=True)

@@ -27,6 +27,7 @@ DRAFT = f"document.querySelector('{COMPOSER}')?.value"
 TIMELINE = "document.querySelector('.timeline')"
 AT_BOTTOM = f"{TIMELINE}.scrollHeight - {TIMELINE}.scrollTop - {TIMELINE}.clientHeight < 2"
 TWO_FRAMES = "await new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame))"
+IS_HANDED_OVER = "!Object.keys(localStorage).some((key) => key.startsWith('encrypted draft'))"
 # Uploads fail until the next reload, of which the page does not warn.
 BREAK_UPLOADS = """(() => {
     const send = window.fetch;
@@ -54,7 +55,7 @@ async def open_chat(engine: Engine, directory: Path) -> AsyncIterator[Room]:
             room = await ada.create_room("ops")
             await room.add("bob")
             await asyncio.gather(*(room.send_nowait(f"old {number}") for number in range(100)))
-            async with serve_ui(account) as link:
+            async with serve_ui(account, is_port_fixed=True) as link:
                 await engine.visit(link)
                 await engine.wait_for(f"Boolean({find_body('old 99')})")
                 yield await bob.room("ops")
@@ -106,11 +107,27 @@ async def check_reload(engine: Engine, room: Room, upload: Path) -> None:
     assert download.getvalue() == b"notes"
 
 
+async def check_draft(engine: Engine, room: Room, upload: Path) -> None:
+    await asyncio.to_thread(upload.write_bytes, b"plan")
+    await engine.type(".composer input[type=file]", str(upload))
+    await engine.type(COMPOSER, "a caption")
+    await engine.wait_for(IS_HANDED_OVER)
+    await engine.wait_for("(window.isOld = true, setTimeout(() => location.reload()), true)")
+    await engine.wait_for(f"!window.isOld && {DRAFT} === 'a caption'")
+    await engine.click("[aria-label=Send]:enabled")
+    await engine.wait_for(f"{find_body('a caption')} && {DRAFT} === ''")
+    (message,) = await room.history(1)
+    download = io.BytesIO()
+    await room.get_blob(message.attachment, download)
+    assert download.getvalue() == b"plan"
+
+
 async def check_chat(engine: Engine, directory: Path) -> None:
     async with open_chat(engine, directory) as room:
         await check_scrolling(engine, room)
         await check_composer(engine, room)
         await check_reload(engine, room, directory / "notes.txt")
+        await check_draft(engine, room, directory / "plan.txt")
 
 
 async def test_firefox(tmp_path: Path) -> None:

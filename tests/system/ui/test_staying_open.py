@@ -46,8 +46,8 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
     await say(page, "queued")
     await composer(page).fill("half written")
     stored = await page.evaluate("Object.values(localStorage)")
-    # Browsers write both of these to disk.
-    assert not re.search("queued|half written", await wait_until_stored(page, 2))
+    # Browsers write these to disk: the outbox, the end of one draft, and the next draft.
+    assert not re.search("queued|half written", await wait_until_stored(page, 3))
     await expect(composer(page)).to_have_attribute("autocomplete", "off")
 
     received: list[web.Request] = []
@@ -62,6 +62,7 @@ async def test_tab_survives_a_restart_and_tells_an_impostor_nothing(
     impostor.router.add_route("*", "/{path:.*}", imitate)
     async with serve(impostor, port=URL(link).port or 0):
         await check_screen(page, "impostor", "Another program has taken its port")
+        await expect(page.locator(".plain")).to_have_text(["queued", "half written"])
         await eventually(lambda: len(received) > 2)
     assert {(request.path, request.headers.get("Authorization")) for request in received} == {("/api/launch", None)}
 
@@ -118,19 +119,16 @@ async def test_order_is_kept_through_failures(
     await create_rooms(node, "ops")
     page = await open_page(account_of("ada", node.url, tmp_path))
 
-    async def kill_node(route: Route) -> None:  # not earlier, because a page that knows of an outage does not try
+    async def kill_node(route: Route) -> None:  # not earlier, because an interface that knows of an outage does not try
         await node.kill()
         await route.continue_()
 
     await page.route("**/messages", kill_node, times=1)
-    async with page.expect_response(lambda response: response.url.endswith("/messages") and response.status == 503):
-        await say(page, "A")
+    await say(page, "A")
+    await see(page, "Waiting for the connection")
     await page.locator("[type=file]").set_input_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"a"})
     await say(page, "file")
     await say(page, "B")
-    async with page.expect_event("dialog") as prompt:
-        await page.close(run_before_unload=True)
-    await (await prompt.value).dismiss()
     await node.start()
     await expect(bodies(page)).to_have_text(["A", "file", "B"])
 
@@ -138,6 +136,9 @@ async def test_order_is_kept_through_failures(
     await say(page, "C")
     await say(page, "D")
     await check_screen(page, "blocked", "Waiting for the message above")
+    async with page.expect_event("dialog") as prompt:
+        await page.close(run_before_unload=True)
+    await (await prompt.value).dismiss()
     await page.reload()
     await press(page, "Retry")
     await expect(bodies(page)).to_have_text(["A", "file", "B", "C", "D"])

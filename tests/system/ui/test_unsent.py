@@ -11,7 +11,18 @@ import segno
 from playwright.async_api import Locator, Page, expect
 
 from tests.support.bus import RunningBus
-from tests.system.ui.pages import Chat, bodies, check_variants, composer, press, say, see, visit, wait_until_stored
+from tests.system.ui.pages import (
+    Chat,
+    attach,
+    bodies,
+    check_variants,
+    composer,
+    press,
+    say,
+    see,
+    visit,
+    wait_until_stored,
+)
 from unibus import Alert
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
@@ -27,10 +38,6 @@ REFUSE_FILES = """() => {
 
 def sidebar_link(page: Page, name: str) -> Locator:
     return page.get_by_role("navigation").get_by_role("link", name=name)
-
-
-async def attach(page: Page, name: str, content: bytes) -> None:
-    await page.locator("[type=file]").set_input_files({"name": name, "mimeType": "text/plain", "buffer": content})
 
 
 @asynccontextmanager
@@ -61,7 +68,7 @@ async def test_a_file_and_its_followers_outlast_a_reload_and_the_tab(chat: Chat,
         await expect(page.locator(".pending small")).to_have_text(waiting)
         await expect(sidebar_link(page, "ops")).to_contain_text("Not sent")
         await check_variants(page, "unsent", "notes.txt")
-        assert not re.search("secret|notes|behind|written", await wait_until_stored(page, 3))
+        await wait_until_stored(page, 0)  # unibus ui has taken everything over
 
         await page.reload()
         await expect(page.locator(".pending small")).to_have_text(waiting)

@@ -113,8 +113,9 @@ class Instance:
             candidates = _choose_ports(port, last.port if last else None)
             for candidate in candidates:
                 key = last.resume_key if last and last.port == candidate else new_secret()
+                serving = serve_ui(account, candidate, key, on_stop, public, ping_url, is_port_fixed=bool(port))
                 try:
-                    link = await stack.enter_async_context(serve_ui(account, candidate, key, on_stop, public, ping_url))
+                    link = await stack.enter_async_context(serving)
                 except StartupError:
                     if candidate == candidates[-1]:
                         raise

@@ -101,16 +101,20 @@ async def serve_ui(
     on_stop: Callable[[], None] = lambda: None,
     public: PublicOptions | None = None,
     ping_url: str | None = None,
+    *,
+    is_port_fixed: bool = False,
 ) -> AsyncIterator[str]:
     """Serve the interface for the duration of the block, and yield its secret link.
 
     Pages that are still open from a launch with the same port and `resume_key` continue with this one. `on_stop` is
     called when `unibus ui --stop` asks the caller to leave the block. With `public`, it also serves paired browsers.
-    `ping_url` is requested every minute while alerts can arrive.
+    `ping_url` is requested every minute while alerts can arrive. Unless `is_port_fixed`, pages say that they cannot
+    continue after this launch.
     """
     launch = Launch(resume_key or new_secret())
     session = Session(account, server_origin=public.origin if public and public.in_server else None)
-    app = _create_app(_guard(launch.token, session), _INDEX, _HEADERS)
+    index = _INDEX.replace("<html ", "<html data-fixed-port ") if is_port_fixed else _INDEX
+    app = _create_app(_guard(launch.token, session), index, _HEADERS)
     app[LAUNCH] = launch
     app[ON_STOP] = on_stop
     app.router.add_get("/api/launch", _prove_launch, name="launch")

@@ -10,6 +10,7 @@ from unibus.errors import UnibusError
 
 Audience = Literal["local", "phone", "hosted"]
 """Who reads an error: the user at the computer that runs the interface or on their paired phone, or a hosted user."""
+TOO_LONG = "this is too long: send it in parts, or as a file"
 
 
 def describe_error(error: UnibusError, audience: Audience) -> str:

@@ -45,7 +45,7 @@ from unibus.apps.ui.routes.table import BROWSER, RENDER_QUOTA, SPOOL, Audience, 
 from unibus.apps.ui.session.account import Account
 from unibus.apps.ui.session.session import Session
 from unibus.apps.ui.views.render_worker import RenderQuota
-from unibus.apps.ui.wording import describe_error
+from unibus.apps.ui.wording import TOO_LONG, describe_error
 from unibus.client._config.identity_file import load_identity, new_identity
 from unibus.client._config.profiles import tls_context_for
 from unibus.client.setup.join import redeem_token
@@ -72,7 +72,7 @@ def _plain_errors() -> Iterator[None]:
         _log.info("a hosted user's request failed: %r", error.message)
         raise type(error)(describe_error(error, "hosted")) from error
     except web.HTTPRequestEntityTooLarge as error:
-        raise TooLargeError("this is too long: send it in parts, or as a file") from error
+        raise TooLargeError(TOO_LONG) from error
 
 
 def _is_held(directory: DirectorySnapshot, user_id: str) -> bool:

@@ -14,12 +14,14 @@ from unibus.apps.ui.routes import (
     sources,
     state,
     status,
+    unsent,
 )
 
 routes = [
     *state.routes,
     *rooms.routes,
     *messages.routes,
+    *unsent.routes,
     *jobs.routes,
     *notifications.routes,
     *files.routes,

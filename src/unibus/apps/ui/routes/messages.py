@@ -10,9 +10,9 @@ from aiohttp import web
 from unibus import Message, Position, QuestionState
 from unibus._errors import UnreachableError
 from unibus._util.text import MARKDOWN
-from unibus.apps._rendering.body import choose_content_type, may_be_code
-from unibus.apps.ui.routes.table import RENDER_QUOTA, Audience, Call, Params, PositionText, RouteTable, text_too_long
+from unibus.apps.ui.routes.table import RENDER_QUOTA, Audience, Call, Params, PositionText, RouteTable
 from unibus.apps.ui.session.answers import find_answer_problem
+from unibus.apps.ui.session.sending import OutgoingMessage, UnsendableError, send_message
 from unibus.apps.ui.views.items import AttentionView, StateViews, choose_listed, state_views
 from unibus.apps.ui.views.latest import LatestView, report_view
 from unibus.apps.ui.views.messages import (
@@ -26,7 +26,7 @@ from unibus.apps.ui.views.messages import (
     source_view,
 )
 from unibus.apps.ui.views.render_worker import run_job, take_slice
-from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, TooLargeError
+from unibus.errors import ForbiddenError
 
 MAX_LISTED = 100
 routes = RouteTable()
@@ -205,52 +205,12 @@ async def _mark_read(call: Call, params: _Read) -> None:
         )
 
 
-class _Reference(Params):
-    id: str
-    near: PositionText
-
-
-class _Draft(Params):
-    id: str
-    text: str = ""
-    markdown: bool = False
-    reply_to: _Reference | None = None
-    blob: str | None = None
-    attempted: bool = False
-    shown: bool = False  # the page has shown all of the question that this replies to, with its buttons
-
-
-def _approves(text: str, message: Message) -> bool:
-    question = message.question
-    return question is not None and question.match(text) in question.choices[:1]
-
-
 @routes.post("/api/rooms/{room}/messages", Audience.PAIRED)
-async def _send_message(call: Call, params: _Draft) -> str:
-    if call.room.is_direct:
-        await call.client.room(call.room.id)  # after an outage, this fetches what has changed
-    if call.feed.is_abandoned:
-        raise web.HTTPConflict(text=f"{call.room.name.removeprefix('@')} is no longer in this conversation")
-    reply_to: Message | str | None = None
-    if target := params.reply_to:
-        try:
-            reply_to = await call.feed.find(target.id, target.near)
-        except NotFoundError:
-            reply_to = target.id  # the reply is still sent, without a hint
-    if isinstance(reply_to, Message) and _approves(params.text, reply_to) and not params.shown:
-        raise InvalidInputError("this reply would approve a question: read all of it, and then use its button")
-    choose = partial(choose_content_type, params.text, markdown=params.markdown)
-    if may_be_code(params.text):
-        content_type = await _in_renderer(call, choose)
-    else:  # without waiting for what others render
-        content_type = choose()
+async def _send_message(call: Call, params: OutgoingMessage) -> str:
     try:
-        position = await call.feed.send(
-            params.id, params.text, reply_to, params.blob, content_type=content_type, attempted=params.attempted
-        )
-    except TooLargeError as error:
-        raise text_too_long() from error
-    return str(position)
+        return str(await send_message(call.client, call.feed, params, partial(_in_renderer, call)))
+    except UnsendableError as error:
+        raise web.HTTPUnprocessableEntity(text=str(error)) from error
 
 
 class _Answer(Params):

@@ -21,6 +21,7 @@ from unibus.apps.ui.routes.spool import UploadSpool
 from unibus.apps.ui.session.session import Session
 from unibus.apps.ui.session.timeline import RoomTimeline
 from unibus.apps.ui.views.render_worker import RenderQuota
+from unibus.apps.ui.wording import TOO_LONG
 from unibus.errors import NotFoundError
 
 BROWSER = web.RequestKey("browser", Browser)
@@ -157,7 +158,7 @@ class Call:
 
 
 class RouteTable(list[web.RouteDef]):
-    """Routes whose functions take a `Call` and, optionally, `params` annotated with a subclass of `Params`.
+    """Routes whose functions take a `Call` and, optionally, `params` annotated with a model, usually of `Params`.
 
     A function's result is sent as JSON, unless it is already a response.
     """
@@ -180,9 +181,9 @@ class RouteTable(list[web.RouteDef]):
     def _add[F: Callable[..., Awaitable[object]]](
         self, method: str, path: str, audience: Audience, function: F, *, revokes: bool = False
     ) -> F:
-        model: type[Params] | None = get_type_hints(function).get("params")
+        model: type[BaseModel] | None = get_type_hints(function).get("params")
 
-        async def manage(call: Call, *arguments: Params) -> object:
+        async def manage(call: Call, *arguments: BaseModel) -> object:
             with nullcontext() if revokes else call.admit():
                 return await function(call, *arguments)
 
@@ -206,15 +207,10 @@ class RouteTable(list[web.RouteDef]):
         return function
 
 
-def text_too_long() -> web.HTTPError:
-    """Return the error for a text that exceeds the size of a request or of a message."""
-    return web.HTTPRequestEntityTooLarge(0, 0, text="this is too long: send it in parts, or as a file")
-
-
-async def _parse(request: web.Request, model: type[Params]) -> Params:
+async def _parse(request: web.Request, model: type[BaseModel]) -> BaseModel:
     if request.method != "POST":
         return model.model_validate(dict(request.query))
     try:
         return model.model_validate_json(await request.read())
     except web.HTTPRequestEntityTooLarge as error:
-        raise text_too_long() from error
+        raise web.HTTPRequestEntityTooLarge(0, 0, text=TOO_LONG) from error

@@ -5,7 +5,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,13 +29,15 @@ from unibus.apps.pager.self_test.verdict import Evidence, Failure, ServerEvidenc
 from unibus.apps.pager.system.room_problems import describe_invalid_key, describe_lost_room
 from unibus.apps.pager.system.status import SystemStatus
 from unibus.apps.ui.session.account import Account
+from unibus.apps.ui.session.outbox import Outbox
 from unibus.apps.ui.session.timeline import RoomTimeline
 from unibus.apps.ui.session.trust import Warnings
+from unibus.apps.ui.session.unsent import UnsentStore
 from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.local_keys import LocalKeys, describe_local_keys
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
 from unibus.client.client import shareable_url, watch_logs
-from unibus.errors import AccessError, NotFoundError, UnavailableError, UnibusError, UnknownUserError
+from unibus.errors import AccessError, KeyStoreError, NotFoundError, UnavailableError, UnibusError, UnknownUserError
 
 # In seconds.
 PROBE_TIMEOUT = 4.0
@@ -56,6 +58,7 @@ class Session:
         held_device_ids: The devices of all users whom this process serves. Their sessions share the set.
         node_names: The last name reported at each URL, to label nodes that are down.
         local_outlet: Shared by this machine's tabs and its desktop.
+        outbox: The local page's, while the user has a profile that is not rejected. Hosted users have none.
         status: The problems of the system itself.
         probes: Set in a whole server, whose users share them.
         announcements: A marker that changes when the security journal grows or is read, or "" while it is empty.
@@ -74,6 +77,7 @@ class Session:
         self.held_device_ids: set[str] = host.held_device_ids if host else set()
         self.node_names: dict[str, str] = {}
         self.local_outlet = Outlet(self, LOCAL_OUTLET, LOCAL_MERGE_INTERVAL)
+        self.outbox: Outbox | None = None
         self.status = SystemStatus(self.changes)
         self.probes: ServerProbes | None = host.probes if host else None
         if server_origin:
@@ -136,7 +140,7 @@ class Session:
         """Connect, and stay connected until cancelled. After a revocation, wait for a recovery."""
         while True:
             profile = await self.account.wait()
-            with suppress(UnknownUserError):
+            with self._keep_unsent(profile), suppress(UnknownUserError):
                 await self._repeat(partial(self._run_client, profile))
             self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
             self._client = None
@@ -150,6 +154,24 @@ class Session:
                 self.error = UnknownUserError()
             self.account.rejected = True
             self.changes.notify()
+
+    @contextmanager
+    def _keep_unsent(self, profile: Profile) -> Iterator[None]:
+        """Provide the `outbox` for a block that only a rejection ends normally. A revoked device's is then deleted."""
+        if self.hosted:
+            yield
+            return
+        with closing(UnsentStore(profile)) as store:
+            self.outbox = Outbox(self, store)
+            try:
+                yield
+            finally:
+                self.outbox = None
+            if not self._server_origin:  # a whole server treats a rejection as an outage
+                try:
+                    store.destroy()
+                except KeyStoreError as error:
+                    _log.warning("the drafts and unsent messages were not deleted: %s", error.message)
 
     async def _wait_out_rejection(self) -> None:
         """Treat it as an outage: it is not signed, and a server's owner may have no shell to pair browsers again."""
@@ -196,6 +218,8 @@ class Session:
             operations = [self._follow_events, self._probe, self._follow_invites, self._follow_room_problems]
             if not self.hosted:
                 operations.append(partial(self.status.watch_nodes, client, lambda: self.is_online))
+            if self.outbox:
+                operations.append(self.outbox.run)
             tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
             tasks.append(asyncio.create_task(self._keep_saving()))
             try:
@@ -493,6 +517,7 @@ class Session:
             warnings=list(self.warnings.active.values()),
             linking=self.account.linking,
             outage=outage.title if outage else None,
+            outbox=self.outbox.version if self.outbox else None,
             next_notice=due.notice.id if due else None,
             withdrawn_notices=self.local_outlet.withdrawn(),
         )

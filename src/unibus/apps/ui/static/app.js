@@ -1,9 +1,20 @@
 // The application shell: routing, warnings and shortcuts.
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { setOnline } from "./chat/outbox.js";
-import { administrator, paired, post } from "./common/api.js";
-import { Empty, Header, html, Icon, MenuBadges, Online, showFailure, useWindowEvent } from "./common/components.js";
+import { handOverDrafts, useDraftRefusal } from "./chat/drafts.js";
+import { refreshHandedOver, setOnline } from "./chat/outbox.js";
+import { administrator, canResume, paired, post } from "./common/api.js";
+import {
+  Empty,
+  Header,
+  html,
+  Icon,
+  MenuBadges,
+  Online,
+  Stopped,
+  showFailure,
+  useWindowEvent,
+} from "./common/components.js";
 import { capitalize, formatDateTime } from "./common/format.js";
 import { hostNames } from "./common/hosts.js";
 import { DeviceNotice, RevokedDevicesProvider } from "./devices/notices.js";
@@ -25,9 +36,23 @@ import { FirstView, findDefaultRoom } from "./shell/first-view.js";
 import { MenuMarks } from "./shell/marks.js";
 import { listPages, listRooms, openSwitcher, Sidebar } from "./shell/sidebar.js";
 
-const STOPPED = paired
-  ? "Reconnecting. Your drafts are safe."
-  : "unibus ui has stopped. Do not reload this page: run unibus ui, which opens a new one.";
+const STOPPED = canResume
+  ? "unibus ui has stopped. Do not reload this page: it continues when you run unibus ui with the same --port."
+  : "unibus ui has stopped, and this tab cannot reconnect. Do not reload it: run unibus ui, which opens a new one.";
+
+function describeConnection({ stopped, error, phase }, draftRefusal) {
+  if (stopped && !paired) return STOPPED;
+  const risk = draftRefusal && `A draft will be lost when unibus ui stops. ${capitalize(draftRefusal)}.`;
+  if (!error || phase !== "ready") return risk;
+  return `${stopped ? "Reconnecting" : "Reconnecting to the bus"}. ${risk ?? "Your drafts are safe."}`;
+}
+
+function ConnectionBanner({ state }) {
+  const text = describeConnection(state, useDraftRefusal());
+  return (
+    text && html`<div class="banner warn" role="status" title=${state.error}><${Icon} icon="cloud-off" />${text}</div>`
+  );
+}
 
 const Restored = ({ from }) => html`
   <div class="banner info offer" role="status">
@@ -51,14 +76,7 @@ const Banners = ({ state }) => html`
     ${state.session && html`<${PushBanner} session=${state.session} />`}
     ${state.session?.hosted && html`<${BrowserOffer} />`}
   </div>
-  ${
-    ((state.stopped && !paired) || (state.error && state.phase === "ready")) &&
-    html`
-    <div class="banner warn" role="status" title=${state.error}>
-      <${Icon} icon="cloud-off" />
-      ${state.stopped ? STOPPED : "Reconnecting to the bus. Your drafts are safe."}
-    </div>`
-  }`;
+  <${ConnectionBanner} state=${state} />`;
 
 function describePrivacy({ hosts, me }) {
   if (hosts[me.handle]) return `Your rooms are readable by ${hostNames(...hosts[me.handle])}`;
@@ -141,11 +159,20 @@ function App() {
     if (["light", "dark"].includes(state.theme)) dataset.theme = state.theme;
     else delete dataset.theme;
   }, [state.theme]);
+  const hasOutbox = Boolean(state.outbox) && !state.stopped;
+  useEffect(() => {
+    if (hasOutbox) refreshHandedOver().catch(console.warn);
+  }, [hasOutbox, state.outbox]);
+  useEffect(() => {
+    if (hasOutbox) handOverDrafts();
+  }, [hasOutbox]);
   const online = !state.error && !state.stopped;
   return html`
     <${Banners} state=${state} />
     <${Online.Provider} value=${online}>
-      <${state.phase === "ready" ? Workspace : Welcome} state=${state} online=${online} />
+      <${Stopped.Provider} value=${Boolean(state.stopped) && !paired}>
+        <${state.phase === "ready" ? Workspace : Welcome} state=${state} online=${online} />
+      <//>
     <//>`;
 }
 

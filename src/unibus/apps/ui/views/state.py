@@ -115,6 +115,7 @@ class StateView(View):
 
     Attributes:
         outage: Why alerts cannot arrive, for the title.
+        outbox: Changes when the local page must fetch the outbox again.
         next_notice: The id of a notice that waits for a tab to take it.
         withdrawn_notices: The ids of the notices that tabs should close.
     """
@@ -126,6 +127,7 @@ class StateView(View):
     warnings: list[WarningView]
     linking: LinkingView | None
     outage: str | None
+    outbox: str | None
     next_notice: str | None
     withdrawn_notices: list[str]
 
@@ -167,7 +169,7 @@ class ReadyView(StateView):
 
 def for_paired_browser(state: StateView, *, hosted: bool, admin: bool) -> StateView:
     """Return the state without what a paired browser may not see or answer."""
-    changes: dict[str, object] = {"linking": None, "next_notice": None, "withdrawn_notices": []}
+    changes: dict[str, object] = {"linking": None, "outbox": None, "next_notice": None, "withdrawn_notices": []}
     if isinstance(state, ReadyView):
         me = AccountView(
             handle=state.me.handle,

@@ -6,10 +6,9 @@ import { openDirectRoom } from "../rooms/direct.js";
 import { RoomHeader } from "../rooms/header.js";
 import { RoomDetails } from "../rooms/room.js";
 import { Composer } from "./composer.js";
-import { useReplyTarget } from "./drafts.js";
+import { useDraftFiles, useReplyTarget } from "./drafts.js";
 import { send } from "./outbox.js";
 import { Search } from "./search.js";
-import { useStagedFiles } from "./staging.js";
 import { useItemStates, useMessageStore } from "./store.js";
 import { Timeline } from "./timeline.js";
 
@@ -32,7 +31,7 @@ export function Chat({ state, room, target, topic, onView }) {
   const states = useItemStates(state, room, store);
   const [panel, setPanel] = useState();
   const [reply, setReply] = useReplyTarget(room.id, store, !state.error);
-  const [files, setFiles] = useStagedFiles(room.id);
+  const [files, setFiles] = useDraftFiles(room.id);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
   const readOnly = readOnlyReason(room);

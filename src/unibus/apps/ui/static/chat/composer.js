@@ -1,7 +1,8 @@
 // The box in which the user writes.
 // Without autocomplete="off", browsers save a field's text to disk, to restore the session.
-import { useLayoutEffect, useRef } from "preact/hooks";
-import { html, Icon, IconButton, isTouch, openDialog } from "../common/components.js";
+import { useContext, useLayoutEffect, useRef } from "preact/hooks";
+import { canResume } from "../common/api.js";
+import { html, Icon, IconButton, isTouch, openDialog, Stopped } from "../common/components.js";
 import { findCommandProblem, isCommand } from "./alert.js";
 import { useDraftText } from "./drafts.js";
 import { endsInFence, MarkdownPreview, useMarkdown } from "./markdown.js";
@@ -21,12 +22,15 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
   const mentions = useMentionCompletion(room, input);
   const typed = useTypedChoice(text, reply, store, questions);
   const problem = typed.problem ?? (!typed.choice && findCommandProblem(text, reply, questions.data ?? {}));
+  const isCutOff = useContext(Stopped) && !canResume;
+  const lostFile = files.find((file) => !file.content);
   const isReplyRevealed = Boolean(reply) && store.target?.id === reply.id; // the timeline has then taken the focus
   useLayoutEffect(() => {
     if (reply || !isTouch()) input.current.focus(); // a phone's keyboard would cover the messages
-  }, [reply?.id, isReplyRevealed, files, markdown]);
+  }, [reply?.id, isReplyRevealed, files.length, markdown]);
 
   function submit() {
+    if (isCutOff || lostFile) return;
     if (!problem) return sendDraft();
     // A fast typist has not seen the notice.
     const body = html`<p>${problem}</p>`;
@@ -35,7 +39,7 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
     else openDialog({ title, body, submit: "Send anyway", action: sendDraft });
   }
   function sendDraft() {
-    const contents = files.map((file) => ({ file, name: file.name }));
+    const contents = files.map((file) => ({ file: file.content, name: file.name }));
     const { shown } = typed;
     const answers = typed.answers || (!problem && Boolean(reply?.alert) && isCommand(text));
     if (typed.choice) onSend({ text: typed.choice.text, shown, answers }, typed.message);
@@ -43,6 +47,7 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
     for (const content of contents) onSend(content);
     setText("");
     setFiles([]);
+    if (!isTouch()) input.current.focus();
   }
   function startsNewLine({ ctrlKey, metaKey, target }) {
     return !ctrlKey && !metaKey && endsInFence(text.slice(0, target.selectionStart));
@@ -92,16 +97,18 @@ export function Composer({ room, store, questions, reply, setReply, onSend, file
         </div>`
       }
       ${problem && html`<p class="notice warn" role="status">${problem}</p>`}
+      ${lostFile && html`<p class="notice warn" role="status"><bdi>${lostFile.name}</bdi> could not be kept. Remove it, and attach it again.</p>`}
       <${StagedFiles} files=${files} setFiles=${setFiles} />
       ${markdown && text.trim() && html`<${MarkdownPreview} text=${text} />`}
       <div class="row">
         <input type="file" multiple hidden ref=${picker} onChange=${onPick} />
         <${IconButton} icon="paperclip" label="Attach files" onClick=${() => picker.current.click()} />
-        <textarea ref=${input} aria-label="Message" dir="auto" autocomplete="off" onPaste=${onPaste}
+        <textarea ref=${input} aria-label="Message" dir="auto" autocomplete="off" readOnly=${isCutOff} onPaste=${onPaste}
           placeholder=${files.length ? "Add a caption" : `Message ${room.name}`} rows=${text.split("\n").length}
           value=${text} onInput=${onInput} onKeyDown=${onKeyDown} ...${mentions.attributes} />
         <${IconButton} icon="type" label="Format with Markdown" aria-pressed=${markdown} onClick=${toggleMarkdown} />
-        <${IconButton} kind="primary" icon="send-horizontal" label="Send" disabled=${!text.trim() && !files.length} onClick=${submit} />
+        <${IconButton} kind="primary" icon="send-horizontal" label="Send" onClick=${submit}
+          disabled=${isCutOff || Boolean(lostFile) || (!text.trim() && !files.length)} />
       </div>
     </div>`;
 }

@@ -1,8 +1,10 @@
-// Sends the messages that are not yet in the timeline, in order. The server recognises a repeat by its id.
+// The messages that are not yet in the timeline, in order. The server recognises a repeat by its id.
+// The local page hands each one over to `unibus ui`, which sends it: see session/outbox.py. A paired browser sends its
+// messages itself, and so does the local page for a message that `unibus ui` cannot store.
 import { useState } from "preact/hooks";
-import { get, post, request, sleep } from "../common/api.js";
-import { useWindowEvent } from "../common/components.js";
-import { removeFile } from "../common/storage.js";
+import { canResume, get, paired, post, sleep, upload } from "../common/api.js";
+import { showFailure, useWindowEvent } from "../common/components.js";
+import { canStore, removeFile } from "../common/storage.js";
 import { storeEntries, storeFile, watchOtherTabs } from "./unsent.js";
 
 const RETRY_MS = 500;
@@ -17,26 +19,36 @@ const LOST_FILE = "Not sent: the page was closed before it could keep this file.
  * @property {{id: string, near: string}} [reply_to]
  * @property {boolean} [answers] It is meant to answer a question, or to acknowledge or resolve an alert.
  * @property {boolean} [shown] The question that it replies to was shown in full. Only then may it approve.
- * @property {Blob} [file] It comes with a `name` and, once it is uploaded, a `blob` id.
+ * @property {Blob} [file]
+ * @property {string} [name] That of the file.
+ * @property {string} [blob] The id of the file, once it is uploaded.
  * @property {boolean} [attempted] The server may already have it.
  * @property {string} [position] Set once the server has it.
  * @property {string} [error] Why it was rejected. It then waits for the user, and so do the entries behind it.
  * @property {string} [failure] What went wrong for good. It is shown until it is dismissed, and blocks nothing.
  */
 
-/** @type {Entry[]} */
+/** @type {Entry[]} Those that this tab holds. */
 let entries = [];
+/** @type {Entry[]} Those that `unibus ui` holds. */
+let handedOver = [];
 const scheduled = new Set();
-/** The entries that the browser has stored, and those whose files it has stored. */
+/** The entries that the browser has stored, those whose files it has stored, and those that `unibus ui` has refused. */
 const storedEntries = new WeakSet();
 const storedFiles = new WeakSet();
+const refusedEntries = new WeakSet();
 let online = false;
+let refreshing = Promise.resolve();
 
 export const isUnsent = (entry) => !entry.position && !entry.failure;
+export const isHandedOver = (entry) => handedOver.some((other) => other.id === entry.id);
+const listEntries = () => [...handedOver, ...entries.filter((entry) => !isHandedOver(entry))];
 
-/** Return whether the entry would outlast this page. */
-export const isSafe = (entry) =>
-  storedEntries.has(entry) && Boolean(!entry.file || entry.blob || storedFiles.has(entry));
+/** Return whether the entry would outlast this page, and a restart of the server. */
+export function isSafe(entry) {
+  const isStored = storedEntries.has(entry) && Boolean(!entry.file || entry.blob || storedFiles.has(entry));
+  return isHandedOver(entry) || (isStored && canResume);
+}
 
 // They would wait until the user opens the interface again.
 addEventListener("beforeunload", (event) => entries.some(isUnsent) && event.preventDefault());
@@ -44,7 +56,8 @@ document.addEventListener("visibilitychange", () => online && watchOtherTabs(ado
 
 /** A room's texts and files are sent in order. */
 const queueOf = (entry) => `queue ${entry.room}`;
-const firstInQueue = (entry) => entries.find((other) => isUnsent(other) && other.room === entry.room);
+const firstInQueue = (entry, queue = listEntries()) =>
+  queue.find((other) => isUnsent(other) && other.room === entry.room);
 
 /** Return whether the entry, or one before it, needs the user's decision. */
 export const isBlocked = (entry) => Boolean(firstInQueue(entry)?.error);
@@ -61,25 +74,43 @@ async function save() {
   return isStored;
 }
 
-async function upload({ id, room, file, name }) {
-  try {
-    await file.slice(0, 1).arrayBuffer(); // fetch would report an unreadable file as a network failure
-  } catch {
-    throw new Error("the file cannot be read. If it was moved or changed, attach it again");
+/** Fetch the entries that `unibus ui` holds. One request follows another, so that no list replaces a newer one. */
+export function refreshHandedOver() {
+  async function refresh() {
+    handedOver = await get("outbox");
+    notify();
   }
-  const query = new URLSearchParams({ name, transfer: id });
-  return request(`rooms/${room}/files?${query}`, { method: "POST", body: file });
+  refreshing = refreshing.then(refresh, refresh);
+  return refreshing;
 }
 
-async function attempt(entry) {
-  if (entry.file && !entry.blob) {
-    // One upload at a time leaves the browser's other connections free.
-    entry.blob = await navigator.locks.request("upload", () => upload(entry));
+function submit(path, entry, fields) {
+  const { id, text, markdown, reply_to, blob, attempted, shown } = entry;
+  entry.attempted = true;
+  return post(path, { id, text, markdown, reply_to, blob, attempted, shown, ...fields });
+}
+
+async function handOver(entry) {
+  const { id, room, file, name, answers } = entry;
+  try {
+    if (file && !entry.blob) await upload(`outbox/files?id=${id}`, file);
+    await submit("outbox/messages", entry, { room, name, answers });
+  } catch (error) {
+    if (error.code !== "key-store") throw error;
+    refusedEntries.add(entry);
+    return;
+  }
+  await refreshHandedOver().catch(() => handedOver.push(entry));
+  forget(entry);
+}
+
+async function sendDirectly(entry) {
+  const { id, room, file, name, reply_to } = entry;
+  if (file && !entry.blob) {
+    entry.blob = await upload(`rooms/${room}/files?${new URLSearchParams({ name, transfer: id })}`, file);
     save();
   }
-  const { id, room, text, markdown, reply_to, blob, attempted, shown } = entry;
-  entry.attempted = true;
-  const position = await post(`rooms/${room}/messages`, { id, text, markdown, reply_to, blob, attempted, shown });
+  const position = await submit(`rooms/${room}/messages`, entry);
   if (entry.answers) {
     const query = new URLSearchParams({ near: reply_to.near, reply: position });
     entry.failure = await get(`rooms/${room}/messages/${reply_to.id}/answer-problem?${query}`);
@@ -88,11 +119,14 @@ async function attempt(entry) {
   if (entry.file) removeFile(entry.id);
 }
 
-/** Send an entry if it is its turn, for however long an outage lasts. */
+const canHandOver = (entry) => !paired && !refusedEntries.has(entry) && (!entry.file || canStore(entry.file));
+
+/** Hand over or send an entry if it is its turn, for however long an outage lasts. */
 async function deliver(entry) {
-  while (firstInQueue(entry) === entry && !entry.error) {
+  while (firstInQueue(entry, entries) === entry && !entry.error) {
     try {
-      if (online) return await attempt(entry);
+      if (canHandOver(entry)) return await handOver(entry);
+      if (online && firstInQueue(entry) === entry) return await sendDirectly(entry);
     } catch (error) {
       if (!error.temporary) entry.error = error.message;
     }
@@ -103,7 +137,7 @@ async function deliver(entry) {
 /** Queue the entries that can be sent, and `save`. Locks are granted in order, also across tabs. */
 function update() {
   for (const entry of entries) {
-    if (!isUnsent(entry) || scheduled.has(entry) || isBlocked(entry)) continue;
+    if (!isUnsent(entry) || scheduled.has(entry) || firstInQueue(entry, entries).error) continue;
     scheduled.add(entry);
     navigator.locks
       .request(queueOf(entry), () => deliver(entry))
@@ -136,18 +170,26 @@ export async function send(room, content) {
   notify();
 }
 
-export function retry(entry) {
-  entry.error = null;
-  update();
-}
-
-export function discard(entry) {
+function forget(entry) {
   entries = entries.filter((other) => other !== entry);
   if (entry.file) removeFile(entry.id);
   update();
 }
 
-/** Nothing is attempted while offline, because each waiting request would occupy a connection. */
+export function retry(entry) {
+  if (isHandedOver(entry)) return post("outbox/retry", { id: entry.id }).catch(showFailure);
+  entry.error = null;
+  return update();
+}
+
+export function discard(entry) {
+  if (!isHandedOver(entry)) return forget(entry);
+  // A sent entry is discarded without the user's doing, and harms nothing if it stays.
+  if (entry.position && !entry.failure) handedOver = handedOver.filter((other) => other !== entry);
+  return post("outbox/discard", { id: entry.id }).catch(entry.error || entry.failure ? showFailure : console.warn);
+}
+
+/** Nothing is sent directly while offline, because each waiting request would occupy a connection. */
 export function setOnline(value) {
   online = value;
   watchOtherTabs(adopt);
@@ -157,5 +199,5 @@ export function setOnline(value) {
 export function useOutbox(room) {
   const [, refresh] = useState();
   useWindowEvent("outbox", refresh);
-  return entries.filter((entry) => !room || entry.room === room);
+  return listEntries().filter((entry) => !room || entry.room === room);
 }

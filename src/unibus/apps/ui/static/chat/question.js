@@ -1,10 +1,10 @@
 // Questions: their cards, and choices that are typed instead of tapped.
-import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { ErrorText, html, Icon, Online, useSeen, useWindowEvent } from "../common/components.js";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { ErrorText, html, Icon, useSeen, useWindowEvent } from "../common/components.js";
 import { formatMoment } from "../common/format.js";
 import { Prose } from "./body.js";
 import { isBlocked, send, useOutbox } from "./outbox.js";
-import { describeProgress } from "./pending.js";
+import { useProgress } from "./pending.js";
 import { normalizeReply } from "./replies.js";
 
 const STILL_MS = 700; // longer than a double tap, and than the time to stop a finger
@@ -46,8 +46,8 @@ export function Choices({ room, message, choices, shown = true, reason = "" }) {
   const last = useRef({});
   const [still, setStill] = useState(false);
   const [tappedEarly, setTappedEarly] = useState(false);
-  const online = useContext(Online);
   const sending = useOutbox(room).find((entry) => entry.reply_to?.id === message.id && !entry.failure);
+  const progress = useProgress(sending);
   function measure() {
     const top = element.current?.getBoundingClientRect().top;
     if (!(Math.abs(top - last.current.top) < 2)) last.current = { top, at: performance.now() };
@@ -76,7 +76,7 @@ export function Choices({ room, message, choices, shown = true, reason = "" }) {
         <button class="quiet ${kind}" dir="auto" aria-disabled=${!still || Boolean(sending) || isWithheld(text)}
           onClick=${() => answer(text)}>${icon && html`<${Icon} icon=${icon} />`}${label}</button>`,
       )}
-      ${sending && !isBlocked(sending) && html`<small role="status">${describeProgress(sending, online)}</small>`}
+      ${sending && !isBlocked(sending) && html`<small role="status">${progress}</small>`}
       ${tappedEarly && html`<small role="status">The buttons had just moved, so that tap did nothing.</small>`}
     </div>
     <${ErrorText} error=${sending && isBlocked(sending) && { message: "Not sent. See the end of the room." }} />`;

@@ -1,8 +1,7 @@
-// Stores the outbox, so that neither a reload nor a closed or discarded tab loses a message.
+// Stores this tab's outbox, so that neither a reload nor a closed or discarded tab loses a message.
 // Each tab has its own list, and holds a lock with that list's name. Once the lock is free, another tab takes over.
 import { listValues, readFile, readValue, writeFile, writeValue } from "../common/storage.js";
 
-const MAX_FILE_BYTES = 100 * 2 ** 20; // a file is encrypted in memory
 const PREFIX = "outbox ";
 const watched = new Set();
 let ownList;
@@ -31,9 +30,7 @@ export function storeEntries(entries) {
 }
 
 /** Return whether the entry's file was stored. */
-export async function storeFile(entry) {
-  return entry.file.size <= MAX_FILE_BYTES && succeeds(writeFile(entry.id, entry.file));
-}
+export const storeFile = (entry) => succeeds(writeFile(entry.id, entry.file));
 
 /** Call `adopt` with the entries and files of each other tab, when that tab is gone. It returns whether it stored them. */
 export function watchOtherTabs(adopt) {

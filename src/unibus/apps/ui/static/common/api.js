@@ -9,6 +9,9 @@ let token = null;
 /** Whether this page is served to paired browsers. Their session lasts beyond a launch. */
 export const paired = "paired" in document.documentElement.dataset;
 
+/** Whether this page can continue after a restart of its server. Without --port, the next launch has another origin. */
+export const canResume = paired || "fixedPort" in document.documentElement.dataset;
+
 /** Whether this is the local page or an administrator's browser. It is known before the first state is shown. */
 export let administrator = !paired;
 
@@ -111,6 +114,17 @@ export async function enter(path, headers, content) {
 export const get = (path, signal) => request(path, { signal });
 export const getBlob = (path) => request(path, {}, "blob");
 export const post = (path, body = {}, signal) => request(path, { method: "POST", body: JSON.stringify(body), signal });
+
+/** @param {Blob} file */
+export async function upload(path, file) {
+  try {
+    await file.slice(0, 1).arrayBuffer(); // fetch would report an unreadable file as a network failure
+  } catch {
+    throw new Error("the file cannot be read. If it was moved or changed, attach it again");
+  }
+  // One upload at a time leaves the browser's other connections free.
+  return navigator.locks.request("upload", () => request(path, { method: "POST", body: file }));
+}
 
 /** Fetch `path`, and again whenever `version` changes or `interval` milliseconds have passed. */
 export function useResource(path, version, interval) {

@@ -81,6 +81,9 @@ export const Action = ({ icon, children, ...props }) =>
 /** Whether the server and the bus can be reached. */
 export const Online = createContext(true);
 
+/** Whether this is the local page, and `unibus ui` has stopped. */
+export const Stopped = createContext(false);
+
 /** The counters and marks on the menu's button. */
 export const MenuBadges = createContext(null);
 

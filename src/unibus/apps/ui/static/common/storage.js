@@ -4,6 +4,7 @@ import { decrypt, decryptText, encrypt, encryptText } from "./encryption.js";
 
 const PREFIX = "encrypted ";
 const FILES = "files";
+const MAX_FILE_BYTES = 100 * 2 ** 20; // a file is encrypted in memory, here and in session/unsent.py
 let writing = Promise.resolve();
 
 /** Writes are done in order. The value null removes the name. */
@@ -28,27 +29,30 @@ export function listValues(prefix) {
 }
 
 /** Each request has a connection of its own, because Safari breaks those of a suspended page. */
-function transact(mode, makeRequest) {
-  return new Promise((resolve, reject) => {
+async function transact(mode, makeRequest) {
+  const database = await new Promise((resolve, reject) => {
     const opening = indexedDB.open("unibus");
     opening.onupgradeneeded = () => opening.result.createObjectStore(FILES);
     opening.onerror = () => reject(opening.error);
-    opening.onsuccess = () => {
-      const transaction = opening.result.transaction(FILES, mode);
-      const request = makeRequest(transaction.objectStore(FILES));
-      transaction.oncomplete = () => resolve(request.result);
-      transaction.onabort = () => reject(transaction.error);
-      opening.result.close();
-    };
+    opening.onsuccess = () => resolve(opening.result);
   });
+  return new Promise((resolve, reject) => {
+    const transaction = database.transaction(FILES, mode);
+    const request = makeRequest(transaction.objectStore(FILES));
+    transaction.oncomplete = () => resolve(request.result);
+    transaction.onabort = () => reject(transaction.error);
+  }).finally(() => database.close());
 }
 
 /** Only one file at a time is in memory, and a removal cannot overtake its file. */
 const inOrder = (change) => navigator.locks.request(FILES, change);
 
+export const canStore = (file) => file.size <= MAX_FILE_BYTES;
+
 /** @param {Blob} file */
 export const writeFile = (name, file) =>
   inOrder(async () => {
+    if (!canStore(file)) throw new Error("the file is too large to store");
     const stored = await encrypt(await file.arrayBuffer());
     await transact("readwrite", (store) => store.put(stored, name));
   });

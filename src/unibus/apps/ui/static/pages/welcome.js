@@ -1,8 +1,10 @@
 // The screens before a connection: first run, linking, recovery, connecting, revoked and locked.
 import { useState } from "preact/hooks";
+import { listDrafts } from "../chat/drafts.js";
+import { isHandedOver, isUnsent, useOutbox } from "../chat/outbox.js";
 import { hosting, paired, post } from "../common/api.js";
 import { Empty, Field, Form, Groups, html, Loading, NameField } from "../common/components.js";
-import { capitalize } from "../common/format.js";
+import { capitalize, plural } from "../common/format.js";
 import { Recover } from "../devices/recovery-code.js";
 import { Entrance } from "../phone/pair.js";
 
@@ -66,21 +68,38 @@ function Setup({ linking }) {
     <${TABS[selected]} />`;
 }
 
-const Connecting = ({ error }) =>
-  error
-    ? html`<${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}><p>${capitalize(error)}</p><p aria-busy="true">Retrying…</p><//>`
-    : html`<${Loading} />`;
+function Connecting({ error }) {
+  const waiting = useOutbox().filter((entry) => isUnsent(entry) && !entry.error).length;
+  if (!error) return html`<${Loading} />`;
+  return html`
+    <${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}>
+      <p>${capitalize(error)}</p>
+      ${waiting > 0 && html`<p>${plural(waiting, "message")} will be sent once the bus is back.</p>`}
+      <p aria-busy="true">Retrying…</p>
+    <//>`;
+}
 
 const Locked = () => html`
   <${Empty} icon="lock" title="This page is locked">
     <p>To unlock it, use the entry in your desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
   <//>`;
 
+/** A locked tab may hold the only copy of what was written in it. */
+function UnsentTexts() {
+  const entries = useOutbox().filter((entry) => isUnsent(entry) && !isHandedOver(entry));
+  const texts = [...entries, ...listDrafts()].map((item) => item.text).filter(Boolean);
+  if (!texts.length) return null;
+  return html`
+    <h3>Not sent from this tab</h3>
+    ${texts.map((text) => html`<p class="notice plain" dir="auto">${text}</p>`)}`;
+}
+
 const Impostor = () => html`
   <${Empty} icon="shield-alert" title="This page is locked">
     <p>Another program has taken its port, and was given nothing. Do not reload: close this tab, then use the entry in your
       desktop’s menu, or run <code>unibus ui</code> in a terminal.</p>
-  <//>`;
+  <//>
+  <${UnsentTexts} />`;
 
 // A profile keeps its identity and what it has verified, so new keys need a second one.
 const StartAgain = () => html`

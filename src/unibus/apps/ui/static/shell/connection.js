@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { loadDrafts } from "../chat/drafts.js";
 import { fetchApi, paired, readEvents, setToken, sleep } from "../common/api.js";
 import { unlockStash } from "../common/stash.js";
+import { clearStorage } from "../common/storage.js";
 import { rememberSilenceLimit } from "../latest/silence.js";
 import { followPaired } from "../phone/session.js";
 import { rememberView } from "../rooms/screen.js";
@@ -67,6 +68,7 @@ async function followLaunch(key, launch, setState) {
   }
   function onState(state, leader) {
     setToken(token);
+    if (state.phase === "revoked") clearStorage();
     setState({ ...state, leader });
   }
   try {
@@ -87,7 +89,9 @@ async function followServer(setState) {
     return;
   }
   await unlockStash(await hmac(key, "stash"));
+  setToken(localStorage.getItem("token")); // the server has just accepted it
   await loadDrafts();
+  setToken(null);
   for (;;) {
     try {
       await followLaunch(key, await verifyServer(key), setState);

@@ -55,6 +55,7 @@ def _conversations() -> list[Json]:
     unnamed: Json = {"sender": ADA, "fields": {"status": "firing", "headers": {"sequence-id": ""}}, "payload": ""}
     question: Json = {"sender": ADA, "fields": {"status": "firing", "question": MEMBER}, "payload": "Deploy?"}
     stolen: Json = {"device": REVOKED}
+    left: Json = {"former_members": [BOB]}
     ack, untouched, changed = _reply(0), (0, 0, 0, None), (0, 2, 2, None)
     hour = 3600
     return [
@@ -86,6 +87,9 @@ def _conversations() -> list[Json]:
         _conversation("relayed", [firing, _reply(0, source="ci"), _reply(0, "resolved", source=False)], untouched),
         _conversation("a revoked device", [firing, ack | stolen, _reply(0, "resolved") | stolen], untouched),
         _conversation("acknowledged after a revoked device", [firing, ack | stolen, ack], (0, 0, 0, 2)),
+        _conversation("acknowledged by a former member", [firing, ack], untouched) | left,
+        _conversation("acknowledged after a former member", [firing, ack, ack | {"sender": ADA}], (0, 0, 0, 2)) | left,
+        _conversation("closed by a former member", [firing, _reply(0, "resolved"), urgent, _reply(2)]) | left,
         _conversation("a repeat just within 20 hours", [firing, ack, _later(firing, 20 * hour - 1)], (0, 0, 2, 1)),
         _conversation("a recurrence after 20 hours", [firing, ack, _later(firing, 20 * hour)], changed),
         _conversation(

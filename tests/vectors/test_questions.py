@@ -21,9 +21,13 @@ class Logs:
     writers: list[str] = field(default_factory=list)
     revoked: list[str] = field(default_factory=list)
     deleted: list[str] = field(default_factory=list)
+    former_members: list[str] = field(default_factory=list)
 
     def may_write(self, user_id: str) -> bool:
         return user_id in self.writers
+
+    def may_read(self, user_id: str) -> bool:
+        return user_id not in self.former_members
 
     def _is_revoked(self, device: DeviceId) -> bool:
         return device.nkey in self.revoked
@@ -102,7 +106,7 @@ def test_statuses(case: Case) -> None:
 
 @cases("alerts.json", "conversations")
 def test_alerts(case: Case) -> None:
-    logs = Logs(revoked=load("alerts.json", "revoked"))
+    logs = Logs(revoked=load("alerts.json", "revoked"), former_members=case.get("former_members", []))
     items = OpenItems(logs.may_write)
     for message in case["messages"]:
         items.add(read(message, logs))

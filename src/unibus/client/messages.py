@@ -334,6 +334,9 @@ class MessageRoom(Protocol):
     async def delete_message(self, message: Message, *, whole_frame: bool = False) -> int:
         """Delete a message."""
 
+    def may_read(self, user_id: str) -> bool:
+        """Return whether a user is a member."""
+
     def _is_revoked(self, device: DeviceId) -> bool: ...
 
     def _is_deleted(self, sender_id: str, message_id: str) -> bool: ...
@@ -610,6 +613,11 @@ def issued_at(message: Message) -> datetime:
 def is_for_queue(message: Message, name: str | None) -> bool:
     """Return whether `message` was submitted to the queue `name`, or to no queue in particular."""
     return submitted_to(message) in {None, name}
+
+
+def is_from_member(message: Message) -> bool:
+    """Return whether a message's sender is still in its room, as far as this client knows."""
+    return message._room is None or message._room.may_read(message.sender_id)  # noqa: SLF001 - not public
 
 
 def status_of(message: Message) -> AlertStatus | None:

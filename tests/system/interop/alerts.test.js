@@ -12,10 +12,10 @@ testEach("alerts", "statuses", (vector) => assert.equal(readStatus(read(vector))
 const times = (message) => ({ sentAt: message.sent_at ?? sentAt, storedAt: message.stored_at ?? sentAt });
 const readAll = (messages) => messages.map((message) => ({ ...message, ...read(message), ...times(message) }));
 
-testEach("alerts", "conversations", ({ messages, open }) => {
+testEach("alerts", "conversations", ({ messages, open, former_members: formerMembers }) => {
   const names = ["first", "change", "latest", "acknowledgement"];
   const ids = (state) => Object.fromEntries(names.map((name) => [name, state[name]?.id ?? null]));
-  assert.deepEqual(openSeries(readAll(messages), revoked, sentAt).map(ids), open);
+  assert.deepEqual(openSeries(readAll(messages), revoked, sentAt, formerMembers).map(ids), open);
 });
 testEach("alerts", "deadlines", ({ messages, now, open }) => {
   const describe = (state) => ({

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -52,6 +53,20 @@ async def answer(page: Page, text: str, label: str) -> None:
     await page.evaluate(WAIT_FOR_MEASUREMENT)
     await expect(button).to_be_enabled()
     await button.click()
+
+
+async def test_an_alert_needs_someone_again_when_its_taker_is_revoked(chat: Chat, node: RunningBus) -> None:
+    page, room = chat
+    alert = await room.send(firing("Disk", "it is full"))
+    await room.send("ack", reply_to=alert)
+    await visit(page, "Needs attention")
+    await expect(page.get_by_role("heading", name="Acknowledged")).to_be_visible()
+    async with node.connect_as("ada") as ada:
+        await ada.admin.revoke_user("bob")
+    await expect(page.get_by_role("link", name="Needs attention").locator(".count")).to_have_text("1 waiting")
+    await check_variants(page, "taker-revoked", "it is full")
+    await answer(page, "it is full", "Acknowledge")
+    await expect(card(page, "it is full")).to_contain_text(re.compile("ada.* has it"))
 
 
 async def test_a_delayed_resolution_leaves_the_card_open(chat: Chat) -> None:

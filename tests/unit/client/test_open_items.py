@@ -28,6 +28,9 @@ class Timeline:
     def may_write(self, _user_id: str, /) -> bool:
         return True
 
+    def may_read(self, _user_id: str, /) -> bool:
+        return True
+
     def _is_revoked(self, _device: DeviceId) -> bool:
         return False
 

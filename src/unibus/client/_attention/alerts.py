@@ -7,7 +7,7 @@ from typing import Self
 from pydantic import AwareDatetime, BaseModel
 
 from unibus._util.times import UNIX_EPOCH
-from unibus.client.messages import Message, frame_of, parts_of, started_at_of, status_of
+from unibus.client.messages import Message, frame_of, is_from_member, parts_of, started_at_of, status_of
 from unibus.model.alerts import URGENT, read_priority
 from unibus.model.questions import normalize_reply
 
@@ -178,8 +178,14 @@ class AlertState:
 
     @property
     def acknowledgement(self) -> Message | None:
-        """The reply of the person who has acknowledged the series since its last change."""
-        return unless_void(self._acknowledgement)
+        """The reply of the person who has acknowledged the series since its last change.
+
+        It ends when that person is revoked or leaves the room, unless it has closed the series.
+        """
+        reply = unless_void(self._acknowledgement)
+        if reply is not None and status_of(self.message) and not is_from_member(reply):
+            return None
+        return reply
 
     @property
     def resolution(self) -> Message | None:

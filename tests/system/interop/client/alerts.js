@@ -128,7 +128,7 @@ function applyPing(checks, message) {
   else checks.delete(key);
 }
 
-function applyReply(all, checks, reply) {
+function applyReply(all, checks, reply, isMember) {
   if (readSource(reply) !== null || reply.fields.bot_depth) return;
   const word = normalForm(reply.payload.toString("utf-8"));
   const resolves = ["resolve", "resolved"].includes(word);
@@ -142,7 +142,7 @@ function applyReply(all, checks, reply) {
   for (const [key, series] of all) {
     if (![series.change.id, ...series.repeats.slice(-100)].includes(reply.fields.reply_to)) continue;
     settle(series, timeOf(reply));
-    if (!resolves && (!series.end || series.steadyAt)) series.acknowledgement ??= reply;
+    if (!resolves && isMember && (!series.end || series.steadyAt)) series.acknowledgement ??= reply;
     if (!series.end && (resolves || !readStatus(series.latest))) all.delete(key);
   }
 }
@@ -151,11 +151,12 @@ function applyReply(all, checks, reply) {
  * Return the series that are open at `now`, given a room's messages that are not deleted. Each has `id`, `sender`,
  * `device`, `sentAt` and `storedAt`. Times are in Unix seconds.
  */
-export function openSeries(messages, revokedDevices, now) {
+export function openSeries(messages, revokedDevices, now, formerMembers = []) {
   const all = new Map();
   const checks = new Map();
   for (const message of messages) {
-    if (!revokedDevices.includes(message.device)) applyReply(all, checks, message);
+    const isMember = !formerMembers.includes(message.sender);
+    if (!revokedDevices.includes(message.device)) applyReply(all, checks, message, isMember);
     if (readQuestion(message, message.sentAt)) continue;
     applyAlert(all, message);
     applyPing(checks, message);

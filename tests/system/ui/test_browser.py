@@ -375,3 +375,8 @@ async def test_cluster_view_shows_a_killed_node(open_page: OpenPage, tmp_path: P
         await expect(verdict).to_contain_text("The bus does not work")
         await expect(page.locator(".node h2")).to_have_text(["n1", "n2", "n3"])
         await check_variants(page, "no-quorum", "1 of 3 nodes")
+
+        (tmp_path / "during").mkdir()
+        during = await open_page(account_of("ada", cluster["n3"].url, tmp_path / "during", cluster.ca))
+        await expect(during.locator(".notice")).to_have_text(["n1 does not answer.", "n2 does not answer."])
+        await check_variants(during, "start-without-quorum", "Cannot connect to the bus")

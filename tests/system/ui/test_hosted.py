@@ -121,7 +121,9 @@ async def test_story_in_chromium(story: Story, node: RunningBus, tmp_path: Path)
             await tap(page, "Close")
 
         async with story.running(*HOSTING):  # a restart needs nothing from them
-            await page.goto(link)
+            async with page.expect_response("**/is_own") as is_own:
+                await page.goto(link)
+            assert await (await is_own.value).json()  # so that no dialog greets them
             await (await story.bob.direct("gran")).send("are you there?")
             while (await subscribers[0].receive())["title"] != "bob wants to message you":
                 pass

@@ -120,7 +120,7 @@ async def test_latest_view(node: RunningBus, open_page: OpenPage, tmp_path: Path
 
     # Without a connection the ages stand still, whatever the browser's clock says.
     await node.kill()
-    await check_variants(page, "latest-offline", "The connection to the bus is lost")
+    await check_variants(page, "latest-offline", "The bus is down")
     ages = await page.locator("td.age").all_text_contents()  # a moved row has no inner text until it is drawn
     await page.evaluate("() => { const now = Date.now; Date.now = () => now() + 3_600_000; }")
     await press(page, "Last message", "Last message", "Last message")

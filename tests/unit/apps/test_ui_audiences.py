@@ -95,6 +95,7 @@ EXPECTED = {
         "POST phone-check/report",
         "POST phone-check/start",
         "POST phones/unpair",
+        "POST invites/is_own",
         "POST preferences/dismiss_restore",
         "POST preferences/set_theme",
         "POST preview",

@@ -3,12 +3,14 @@
 An administrator's browser has fewer: it deals only with ordinary members, and never with the recovery code.
 """
 
+import asyncio
 from collections.abc import Iterable
+from functools import partial
 
 from yarl import URL
 
 from unibus import Role
-from unibus._errors import RecoveryCodeRequiredError
+from unibus._errors import RecoveryCodeRequiredError, UnreachableError
 from unibus._machine.server_layout import GATEWAY_NAME
 from unibus.admin import Revocation
 from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
@@ -26,9 +28,13 @@ from unibus.apps.ui.routes.table import PUBLIC_ORIGIN, TAKE_TOKEN, Audience, Cal
 from unibus.apps.ui.views.devices import DeviceTokenView, device_token_view, draw_qr_code
 from unibus.apps.ui.views.operations import NodeView, RoomStorageView, node_views, room_storage_view
 from unibus.apps.ui.views.people import InviteView, UserView, invite_view, user_views
+from unibus.client._config.identity_file import load_identity
+from unibus.client._config.profiles import known_node_urls, tls_context_for
+from unibus.client._http.health import NodeHealth, check_node
 from unibus.crypto.invites import read_token
 from unibus.errors import ConstraintError, ForbiddenError, UnibusError
 
+HEALTH_TIMEOUT = 3.0  # seconds
 routes = RouteTable()
 
 
@@ -207,10 +213,23 @@ async def _withdraw_invite(call: Call) -> None:
         call.announce(f"withdrew the invite for {invite.handle or 'someone'}")
 
 
+async def _check_nodes(call: Call) -> list[NodeHealth]:
+    """Ask every node for its health. Before the first connection, ask the nodes that the profile remembers."""
+    try:
+        client = call.client
+    except UnreachableError:
+        profile = call.profile
+        tls = tls_context_for(profile)
+        identity = partial(load_identity, profile.identity)
+        urls = known_node_urls(profile)
+        return await asyncio.gather(*(check_node(url, HEALTH_TIMEOUT, tls, identity) for url in urls))
+    return await client.admin.health(timeout=HEALTH_TIMEOUT)
+
+
 @routes.get("/api/nodes")
 async def _list_nodes(call: Call) -> list[NodeView]:
     names = call.session.node_names
-    results = await call.client.admin.health()
+    results = await _check_nodes(call)
     names |= {result.url: result.health.node for result in results if result.health}
     nodes = node_views(results, names)
     names |= {node.url: node.name for node in nodes if node.url}  # the other nodes may have named a dead one

@@ -49,6 +49,17 @@ async def _join(call: Call, params: _Join) -> None:
     await call.session.account.join(params.invite, params.handle)
 
 
+class _Invite(Params):
+    token: str
+
+
+@routes.post("/api/invites/is_own", Audience.PAIRED)
+async def _is_own_invite(call: Call, params: _Invite) -> bool:
+    """Return whether this is the invite with which the user joined."""
+    invite = call.client.admin.directory.invites.get(read_token(params.token).id)
+    return invite is not None and invite.state == "used" and invite.handle == call.client.user.handle
+
+
 class _Link(Params):
     token: PastedToken
     created_by_me: bool = False

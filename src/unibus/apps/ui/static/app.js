@@ -26,6 +26,7 @@ import { Welcome } from "./pages/welcome.js";
 import { PhoneCheck } from "./phone/check.js";
 import { BrowserOffer, NoRoomYet } from "./phone/hosted.js";
 import { Announcements, Journal } from "./phone/journal.js";
+import { dismissLink } from "./phone/pair.js";
 import { PushBanner, useClosingRead } from "./phone/push.js";
 import { Start } from "./phone/start.js";
 import { Invitation } from "./rooms/invitation.js";
@@ -129,7 +130,7 @@ function Workspace({ state, online }) {
     event.preventDefault();
   });
   useLayoutEffect(() => {
-    if (/^#(invite|code|setup)=/.test(location.hash)) location.replace("#/"); // people return through their link
+    dismissLink(state.me.handle);
   }, [route]);
   useEffect(() => setOnline(online), [online]);
   useOpeningOnReturn(state.waiting);

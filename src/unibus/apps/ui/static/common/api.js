@@ -164,5 +164,11 @@ export function useLiveResource(path, version) {
     const timer = stale && setTimeout(() => setAsked(wanted.current), busy ? PATIENCE_MS : 0);
     return () => clearTimeout(timer);
   }, [asked, stale, busy]);
+  useEffect(() => {
+    const askAgain = () => setAsked(wanted.current); // a request from before the outage may hang
+    const controller = new AbortController();
+    for (const name of ["online", "reconnected"]) addEventListener(name, askAgain, { signal: controller.signal });
+    return () => controller.abort();
+  }, []);
   return { ...resource, current: !stale && !busy };
 }

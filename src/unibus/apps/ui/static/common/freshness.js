@@ -7,6 +7,13 @@ import { capitalize, formatMoment } from "./format.js";
 const POLL_MS = 10_000;
 const MAX_AGE_MS = 25_000;
 const TICK_MS = 2000;
+const NO_SERVER = "This browser cannot reach the server";
+
+/** Return which link is known to be broken, or null. A server that reports the bus's outage is within reach. */
+export function describeOutage(state) {
+  if (state.stopped) return NO_SERVER;
+  return state.error ? "The bus is down or unreachable" : null;
+}
 
 /**
  * Like `useResource`, but the last data stays after a failure. `staleReason` then says why the data is out of date. It
@@ -30,6 +37,6 @@ export function useFreshResource(path, state, interval = POLL_MS) {
 
   if (!data) return { error, reload };
   if (!error && !state.stopped && countTimeouts() === 0) return { data, reload };
-  const cause = error && !error.temporary ? capitalize(error.message) : "This browser cannot reach the server";
+  const cause = describeOutage(state) ?? (error?.code ? capitalize(error.message) : NO_SERVER);
   return { data, reload, staleReason: `${cause}. Last update: ${formatMoment(received.current.at / 1000)}.` };
 }

@@ -2,6 +2,7 @@
 import { useMemo, useState } from "preact/hooks";
 import { Empty, html, Icon, IconButton, Panel, Select } from "../common/components.js";
 import { capitalize, formatExactTime, plural } from "../common/format.js";
+import { describeOutage } from "../common/freshness.js";
 import { RoomHeader } from "../rooms/header.js";
 import { RoomDetails } from "../rooms/room.js";
 import { listRows } from "./layout.js";
@@ -13,8 +14,8 @@ const LONGEST_SILENCE = { column: "silence", descending: true };
 
 /** Return why the table does not show the present, or null if it does. */
 function findProblem(state, reports) {
-  if (state.stopped) return "This browser cannot reach the server";
-  if (state.error) return "The connection to the bus is lost";
+  const outage = describeOutage(state);
+  if (outage) return outage;
   if (reports.error) return capitalize(reports.error.message);
   if (reports.isBehind) return "Catching up with the room";
   if (reports.isFresh) return null;

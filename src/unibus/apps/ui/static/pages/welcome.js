@@ -2,13 +2,15 @@
 import { useState } from "preact/hooks";
 import { listDrafts } from "../chat/drafts.js";
 import { isHandedOver, isUnsent, useOutbox } from "../chat/outbox.js";
-import { hosting, paired, post } from "../common/api.js";
+import { hosting, paired, post, useResource } from "../common/api.js";
 import { Empty, Field, Form, Groups, html, Loading, NameField } from "../common/components.js";
 import { capitalize, plural } from "../common/format.js";
 import { Recover } from "../devices/recovery-code.js";
 import { Entrance } from "../phone/pair.js";
 
 const HANDLE_HINT = "The name that others see: letters a to z, digits, dots and dashes.";
+
+const HEALTH_INTERVAL_MS = 2000;
 
 const INVITE_HINT = "Paste the message that an admin sent you.";
 
@@ -68,12 +70,21 @@ function Setup({ linking }) {
     <${TABS[selected]} />`;
 }
 
+/** For a single node, the error says it all. */
+function SilentNodes() {
+  const { data: nodes = [] } = useResource("nodes", 0, HEALTH_INTERVAL_MS);
+  const silent = nodes.filter((node) => !node.health && !node.alive);
+  if (nodes.length < 2) return null;
+  return silent.map(({ name }) => html`<p class="notice bad"><strong>${name}</strong> does not answer.</p>`);
+}
+
 function Connecting({ error }) {
   const waiting = useOutbox().filter((entry) => isUnsent(entry) && !entry.error).length;
   if (!error) return html`<${Loading} />`;
   return html`
     <${Empty} icon="cloud-off" title=${paired ? "Cannot connect" : "Cannot connect to the bus"}>
       <p>${capitalize(error)}</p>
+      ${!paired && html`<${SilentNodes} />`}
       ${waiting > 0 && html`<p>${plural(waiting, "message")} will be sent once the bus is back.</p>`}
       <p aria-busy="true">Retrying…</p>
     <//>`;

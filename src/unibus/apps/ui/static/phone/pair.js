@@ -1,12 +1,23 @@
 // The screens of a browser that is not paired. Opening a link, with a code or an invite, uses nothing up.
 import { useEffect, useState } from "preact/hooks";
-import { enter, hosting } from "../common/api.js";
-import { Empty, ErrorText, Field, Form, Groups, html, Loading, useWindowEvent } from "../common/components.js";
+import { enter, hosting, post } from "../common/api.js";
+import {
+  Empty,
+  ErrorText,
+  Field,
+  Form,
+  Groups,
+  html,
+  Loading,
+  openDialog,
+  useWindowEvent,
+} from "../common/components.js";
 import { ADMIN_COMMAND, COMMAND_PLACE } from "../devices/commands.js";
 import { FirstRun } from "./first-run.js";
 import { offerBrowser } from "./hosted.js";
 
 const linked = (name) => new URLSearchParams(location.hash.slice(1)).get(name) ?? "";
+const cleanToken = (token) => token.replace(/[^\w.-]|\.+$/g, "");
 const CODE_HINT = hosting
   ? "Get one under Settings in a browser where you already chat, or from the person who invited you."
   : html`From Add a phone, under Settings in an administrator’s browser or Devices on your computer, or from <code>unibus ui pair NAME</code>.`;
@@ -77,7 +88,7 @@ const NeedsHttps = () => html`
 
 function Join({ token }) {
   const [{ invite, error }, setResult] = useState({});
-  const headers = { "X-Invite": token.replace(/[^\w.-]|\.+$/g, "") };
+  const headers = { "X-Invite": cleanToken(token) };
   useEffect(() => {
     enter("invite", headers).then(
       (invite) => setResult({ invite }),
@@ -99,6 +110,19 @@ function Join({ token }) {
       <p>The people in your rooms can read your messages, and so can whoever runs <strong>${location.hostname}</strong>.</p>
       <${Form} submit="Join" action=${join} />
     </div>`;
+}
+
+/** Remove a link's secret from the address of a signed-in browser. People return through the link that they joined with. */
+export async function dismissLink(handle) {
+  const token = linked("invite");
+  if (/^#(invite|code|setup)=/.test(location.hash)) location.replace("#/");
+  if (!token || (await post("invites/is_own", { token: cleanToken(token) }).catch(() => false))) return;
+  openDialog({
+    title: "This invite was not used",
+    body: html`
+      <p>This browser is signed in as <strong>${handle}</strong>.</p>
+      <p>To join as someone else, open the link in another browser, or on that person’s device.</p>`,
+  });
 }
 
 /** `refusal` is the server's error, which can say why this browser has no session. */

@@ -52,6 +52,7 @@ export async function followPaired(setState) {
       await unlocked;
       setPermissions(session);
       setToken(true);
+      dispatchEvent(new Event("reconnected"));
       await takeOverShared("paired events", current.signal, readStates, (state) => {
         onData();
         if (state) setState({ ...state, session });

@@ -66,8 +66,11 @@ async function followLaunch(key, launch, setState) {
     // A tab can become the leader long after it last checked.
     if ((await verifyServer(key)) === launch) yield* readEvents(await fetchApi("events", token));
   }
+  let isFirstState = true;
   function onState(state, leader) {
     setToken(token);
+    if (isFirstState) dispatchEvent(new Event("reconnected"));
+    isFirstState = false;
     if (state.phase === "revoked") clearStorage();
     setState({ ...state, leader });
   }

@@ -3,11 +3,13 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 from nats.errors import Error as NatsError
 
 from tests.support.connections import StubBus
+from tests.support.polling import eventually
 from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
@@ -45,13 +47,16 @@ async def test_transient_failure_retries_and_warns_once(error: Exception, caplog
     assert caplog.text.count("no connection to the bus") == 1
 
 
-async def test_unexpected_error_is_fatal() -> None:
-    async def locate() -> list[NatsAddress]:
-        raise ValueError("a bug")
-
-    async with open_manager(StubBus(locate)) as manager, asyncio.timeout(10):
-        with pytest.raises(BrokerUnavailableError, match="cannot maintain the connection"):
-            await manager.acquire()
+async def test_internal_error_is_shown_and_retried(caplog: pytest.LogCaptureFixture) -> None:
+    locate = AsyncMock(side_effect=ValueError("a bug"))
+    async with open_manager(StubBus(locate)) as manager:
+        waiter = asyncio.ensure_future(manager.acquire())
+        await eventually(lambda: locate.call_count >= 2)
+        assert manager.last_error == "internal error ValueError('a bug')"
+        await manager.close()
+        with pytest.raises(BrokerUnavailableError, match="is closed"):
+            await waiter
+    assert "ValueError: a bug" in caplog.text
 
 
 async def test_revocation_is_fatal() -> None:

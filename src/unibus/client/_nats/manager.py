@@ -19,7 +19,13 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus._errors import BrokerUnavailableError, TlsDowngradedError, http_status
-from unibus._util.tasks import backoff_delays, cancel_tasks, check_loop, running_loop
+from unibus._util.tasks import (
+    BackgroundTasks,
+    backoff_delays,
+    check_loop,
+    log_internal_errors,
+    running_loop,
+)
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._logs.follower import LogFollower
@@ -130,13 +136,14 @@ class ConnectionManager:
         self._waiters: dict[object, str] = {}
         self._connection: BrokerConnection | None = None
         self._changed = asyncio.Condition()
+        self._tasks = BackgroundTasks(log_internal_errors(log))
         self._task: asyncio.Task[None] | None = None
         self._failure: UnibusError | None = None
 
     def start(self) -> None:
         """Start connecting in the background. Idempotent."""
         if self._task is None and self._failure is None:
-            self._task = asyncio.create_task(self._run(), name="nats connection")
+            self._task = self._tasks.supervise(self._run, "nats connection")
             self._task.add_done_callback(self._on_task_done)
 
     def _on_task_done(self, _task: asyncio.Task[None]) -> None:
@@ -153,7 +160,7 @@ class ConnectionManager:
     async def close(self) -> None:
         """Close the connection and stop reconnecting. Idempotent."""
         await self._fail(BrokerUnavailableError(CLOSED_MESSAGE))
-        await cancel_tasks(self._task, self._probe_task)
+        await self._tasks.close()
 
     async def acquire(self, room: str | None = None, *, write: bool = True) -> BrokerConnection:
         """Wait for an open connection that may subscribe to `room`, if given, and with `write` also publish to it.
@@ -236,7 +243,7 @@ class ConnectionManager:
         """Probe `connection` after a timeout, and replace it if it is dead or requests keep timing out."""
         if connection.closed.is_set() or (self._probe_task is not None and not self._probe_task.done()):
             return
-        self._probe_task = asyncio.create_task(self._probe(connection), name="nats probe")
+        self._probe_task = self._tasks.spawn(self._probe(connection), "nats probe")
 
     async def probe(self, connection: BrokerConnection) -> bool:
         """Like `report_timeout`, but wait until everything that nats-server has sent so far has arrived.
@@ -285,9 +292,8 @@ class ConnectionManager:
         try:
             await self._reconnect_loop()
         except Exception as error:
-            # Waiters must not hang, whatever the error is.
-            log.exception("NATS connection task failed")
-            await self._fail(BrokerUnavailableError(f"cannot maintain the connection to the bus: {error!r}"))
+            self.last_error = f"internal error {error!r}"  # waiters treat the failure like an outage
+            raise
         finally:
             self._cancel_warning()
             if self._connection is not None:

@@ -37,6 +37,7 @@ ReasonCode = Literal[
     "overloaded",
     "peer-data-loss",
     "replica-missing",
+    "task-failed",
 ]
 """The kind of problem that a reason describes. A code is stable, while a reason's text may change in any release."""
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from unibus._errors import RestoreCooldownError, StorageUnavailableError
+from unibus._util.tasks import BackgroundTasks
 from unibus._util.version import __version__, build_id
 from unibus.model.api.health import (
     BlobStatus,
@@ -30,10 +31,18 @@ MAX_CLOCK_ROLLBACK_SECONDS = 60.0
 class HealthChecker:
     """The health and readiness of one node. `started_at` is on the monotonic clock."""
 
-    def __init__(self, state: NodeState, broker: Broker, certificates: NodeCertificates, started_at: float) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        broker: Broker,
+        certificates: NodeCertificates,
+        maintenance: BackgroundTasks,
+        started_at: float,
+    ) -> None:
         self._state = state
         self._broker = broker
         self._certificates = certificates
+        self._maintenance = maintenance
         self._started_at = started_at
         self._build = build_id()
 
@@ -75,6 +84,9 @@ class HealthChecker:
             yield HealthReason(
                 f"other machines cannot verify this node's key: {CONFIRM_ADVICE}", "node-key-unconfirmed"
             )
+        for name in self._maintenance.failing:
+            text = f"the background task {name!r} has failed, and starts again: report the error in the node's log"
+            yield HealthReason(text, "task-failed")
 
     def readiness_errors(self) -> list[str]:
         """Return the reasons why this node cannot serve clients, for `/readyz`."""

@@ -9,6 +9,7 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -153,13 +154,13 @@ async def _serve(options: Options, reload_requested: asyncio.Event, notifier: Sy
         )
         notifier.notify(READY="1")
         status = _StatusReporter(node, notifier)
-        watchdog = notifier.run_watchdog(node.broker.status, status.describe, time.monotonic)
+        supervise = node.maintenance.supervise
         if notifier.is_enabled:
-            node.tasks.spawn(status.run(), "status line", endless=True)
+            supervise(status.run, "status line")
         if options.tls_auto:
-            node.tasks.spawn(_reissue_certificate(options, reload_requested), "certificate issuing", endless=True)
-        node.tasks.spawn(_reload_on_signal(reload_requested, node, notifier), "certificate renewal", endless=True)
-        node.tasks.spawn(watchdog, "watchdog", endless=True)
+            supervise(partial(_reissue_certificate, options, reload_requested), "certificate issuing")
+        supervise(partial(_reload_on_signal, reload_requested, node, notifier), "certificate renewal")
+        supervise(partial(notifier.run_watchdog, node.broker.status, status.describe, time.monotonic), "watchdog")
         await asyncio.wait([node.failed])
         error = node.failed.exception()
         if isinstance(error, UnibusError):
@@ -181,8 +182,10 @@ async def _reload_on_signal(reload_requested: asyncio.Event, node: Node, notifie
         await reload_requested.wait()
         reload_requested.clear()
         notifier.notify(RELOADING="1", MONOTONIC_USEC=str(time.monotonic_ns() // 1000))
-        await node.renew_certificate()
-        notifier.notify(READY="1")
+        try:
+            await node.renew_certificate()
+        finally:
+            notifier.notify(READY="1")
 
 
 async def _reissue_certificate(options: Options, reload_requested: asyncio.Event) -> None:

@@ -5,13 +5,14 @@ Each part starts after the parts that it uses and stops before them, so that no 
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 
 import structlog
 
-from unibus._util.tasks import BackgroundTasks, resolve_future
+from unibus._util.tasks import BackgroundTasks, log_errors, resolve_future
 from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import PeerConfirmations
@@ -21,7 +22,7 @@ from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health_report import HealthChecker
 from unibus.server.daemon.http_setup import create_api, serve
-from unibus.server.daemon.returned_nodes import check_not_removed, remove_returned_nodes
+from unibus.server.daemon.returned_nodes import check_not_removed, remove_returned_nodes, stop_after_leaving
 from unibus.server.daemon.startup_import import import_file
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.stores import check_data_dir
@@ -51,7 +52,13 @@ DRAIN_SECONDS = 1.5
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A running node. Create it with `open_node`. `failed` gets the first error of `tasks`; the process then exits."""
+    """A running node. Create it with `open_node`.
+
+    Attributes:
+        tasks: The tasks without which the node must not serve.
+        maintenance: All other tasks. A failure only degrades the node's health.
+        failed: Gets the first error of `tasks`. The process then exits.
+    """
 
     state: NodeState
     broker: Broker
@@ -59,6 +66,7 @@ class Node:
     health: HealthChecker
     metrics: Metrics
     tasks: BackgroundTasks
+    maintenance: BackgroundTasks
     failed: asyncio.Future[None]
     http_port: int
 
@@ -108,7 +116,8 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     await broker.start()
     stack.push_async_callback(broker.stop)
 
-    health = HealthChecker(state, broker, certificates, started_at)
+    maintenance = BackgroundTasks(log_errors(log.error))
+    health = HealthChecker(state, broker, certificates, maintenance, started_at)
     state.peers.is_ready = lambda: not health.readiness_errors()
     state.peers.broker_status = broker.status
     state.peers.get_lost_until = lambda: supervisor.loss_detector.lost_until
@@ -119,19 +128,21 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     failed: asyncio.Future[None] = asyncio.Future()
     stack.callback(failed.cancel)
     tasks = BackgroundTasks(lambda _, error: resolve_future(failed, error))
+    stack.push_async_callback(maintenance.close)
     stack.push_async_callback(tasks.close)
     tasks.spawn(supervisor.wait_failed(), "broker", endless=True)
 
     commit_migrations(options.data_dir)
     http_port = await serve(api, state, certificates.listeners, stack, log)
     await certificates.probe(options.http_host, http_port)
-    _start_maintenance(tasks, state, broker, api.abandoned, metrics)
+    tasks.spawn(state.data_dir.watch(), "data directory watch", endless=True)
+    _start_maintenance(maintenance, state, broker, api.abandoned, metrics)
     if state.node_ca is not None:
-        tasks.spawn(state.node_ca.keep_current(), "certificate issuing", endless=True)
-        tasks.spawn(_log_unconfirmed_key(state), "key confirmation check", endless=True)
+        maintenance.supervise(state.node_ca.keep_current, "certificate issuing")
+        maintenance.supervise(partial(_log_unconfirmed_key, state), "key confirmation check")
     if state.stores.kv is not None:
-        _start_replication(tasks, state, broker, state.stores.kv)
-    return Node(state, broker, certificates, health, metrics, tasks, failed, http_port)
+        _start_replication(tasks, maintenance, state, broker, state.stores.kv)
+    return Node(state, broker, certificates, health, metrics, tasks, maintenance, failed, http_port)
 
 
 async def _log_unconfirmed_key(state: NodeState) -> None:
@@ -186,21 +197,22 @@ def _start_maintenance(
     erasures = ErasureSweeper(
         state.store, broker, broker.messages.state, check_current, state.data_dir.path / ERASURES_FILE
     )
-    for name, coroutine in {
-        "data directory watch": state.data_dir.watch(),
-        "event loop monitor": report_loop_lag(metrics.loop_lag.set),
-        "storage metrics": report_usage(state.store, metrics.set_total),
-        "claim pruning": run_periodically(
+    jobs: dict[str, Callable[[], Awaitable[None]]] = {
+        "event loop monitor": lambda: report_loop_lag(metrics.loop_lag.set),
+        "storage metrics": lambda: report_usage(state.store, metrics.set_total),
+        "claim pruning": lambda: run_periodically(
             lambda: state.store.prune_claims(int(time.time())), "cannot prune expired nonces"
         ),
-        "audit time repair": run_periodically(repair_audit_time, "cannot correct the audit log's future timestamp"),
-        "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, check_current),
-        "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, check_current),
-        "message retention": enforce_retention(
+        "audit time repair": lambda: run_periodically(
+            repair_audit_time, "cannot correct the audit log's future timestamp"
+        ),
+        "blob sweep": lambda: sweep(state.claims, "blobs", state.blobs.sweep, time.time, check_current),
+        "abandoned room sweep": lambda: sweep(state.claims, "abandoned", abandoned.sweep, time.time, check_current),
+        "message retention": lambda: enforce_retention(
             state.store, state.claims, broker, time.time, check_current, erasures=erasures
         ),
-        "frame erasure": erasures.run(),
-        "blob retention": sweep(
+        "frame erasure": erasures.run,
+        "blob retention": lambda: sweep(
             state.claims,
             "blob-retention",
             lambda: expire_blobs(state.store, state.blobs),
@@ -208,11 +220,14 @@ def _start_maintenance(
             check_current,
             DEFAULT_INTERVAL,
         ),
-    }.items():
-        tasks.spawn(coroutine, name, endless=True)
+    }
+    for name, run in jobs.items():
+        tasks.supervise(run, name)
 
 
-def _start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, kv: KvStore) -> None:
+def _start_replication(
+    tasks: BackgroundTasks, maintenance: BackgroundTasks, state: NodeState, broker: Broker, kv: KvStore
+) -> None:
     """Join the cluster and keep applying what other nodes write."""
 
     def discard_bootstrap_token(log_name: str, _position: int, _value: bytes) -> None:
@@ -231,10 +246,11 @@ def _start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker,
     kv.on_entry(discard_bootstrap_token)
     tasks.spawn(follower.run(), "follower", endless=True)
     # Quotas are cluster-wide, so include what other nodes store and delete.
-    tasks.spawn(run_periodically(state.blobs.recount, "cannot recount blobs"), "blob recount", endless=True)
+    maintenance.supervise(partial(run_periodically, state.blobs.recount, "cannot recount blobs"), "blob recount")
     if state.stores.blob_connection is not None:
-        tasks.spawn(state.stores.blob_connection.run(), "blob connection", endless=True)
+        maintenance.supervise(state.stores.blob_connection.run, "blob connection")
     if state.options.cluster is not None:
-        removal = remove_returned_nodes(state.options.node_name, state.data_dir.path, state.peers, kv, broker)
-        tasks.spawn(removal, "returned nodes", endless=True)
+        removal = partial(remove_returned_nodes, state.options.node_name, state.peers, kv, broker)
+        has_left = maintenance.supervise(removal, "returned nodes")
+        tasks.spawn(stop_after_leaving(has_left, state.data_dir.path), "removal of this node", endless=True)
     tasks.spawn(join(), "cluster join")

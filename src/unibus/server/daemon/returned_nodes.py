@@ -10,7 +10,7 @@ the mark before its first heartbeat, and nothing here sets a mark, so such a nod
 
 import asyncio
 import contextlib
-from collections.abc import Sequence, Set
+from collections.abc import Awaitable, Sequence, Set
 from pathlib import Path
 
 import structlog
@@ -77,12 +77,8 @@ def _is_healthy(node: PeerState) -> bool:
     return node.alive and node.age <= MAX_HEARTBEAT_AGE and node.heartbeat is not None and node.heartbeat.serving
 
 
-async def remove_returned_nodes(own_name: str, data_dir: Path, peers: PeerTracker, kv: KvStore, broker: Broker) -> None:
-    """Watch for returned nodes until cancelled.
-
-    Raises:
-        ConfigurationError: This node had returned, and has now left the cluster.
-    """
+async def remove_returned_nodes(own_name: str, peers: PeerTracker, kv: KvStore, broker: Broker) -> None:
+    """Watch for returned nodes until cancelled. If this node is one of them, return once it has left the cluster."""
     while True:
         await asyncio.sleep(_POLL_INTERVAL)
         returned = frozenset(kv.removed_nodes() & kv.nodes().keys())
@@ -91,13 +87,22 @@ async def remove_returned_nodes(own_name: str, data_dir: Path, peers: PeerTracke
         try:
             if own_name in returned:
                 await broker.cluster.leave()
-                break
+                return
             for name in returned.difference(kv.lease_holders()):
                 await broker.cluster.remove_peer(name)
                 await kv.forget_node(name)
                 log.warning("removed a node that had returned after its removal", node=name)
         except (UnavailableError, ConstraintError) as error:
             log.info("cannot remove a returned node yet", reason=error.message)
+
+
+async def stop_after_leaving(has_left: Awaitable[None], data_dir: Path) -> None:
+    """Wait until this node has left its cluster, and keep it from starting again.
+
+    Raises:
+        ConfigurationError: This node has left the cluster.
+    """
+    await has_left
     with contextlib.suppress(OSError):  # without the file, the node leaves again after its next start
         await asyncio.to_thread(replace, data_dir / REMOVED_FILE, b"")
     raise _removed_error(data_dir)

@@ -9,12 +9,14 @@ from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.support.builders import device, user
 from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
+from tests.support.polling import eventually
 from tests.support.processes import nats_server_pids
 from unibus._errors import StartupError
 from unibus.crypto.encoding import b64u
@@ -23,6 +25,7 @@ from unibus.errors import UpgradeRequiredError
 from unibus.server.backup.migration_source import export_bus
 from unibus.server.daemon.node import open_node
 from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, STORE_FILE, DataDir
+from unibus.server.services.erasure import ErasureSweeper
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey as BlobPlace
 from unibus.server.store.sqlite.engine import SqliteStore
@@ -145,6 +148,22 @@ async def test_user_key_is_rejected_as_operator(tmp_path: Path) -> None:
     assert nats_server_pids(settings.data_dir) == []
     async with open_node(replace(settings, nats_operators=(user("nobody"),))) as node:
         assert (await node.health.report()).broker.operator is True
+
+
+async def test_failed_maintenance_degrades_the_node_and_starts_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sweep = AsyncMock(side_effect=[RuntimeError("injected"), True])
+    monkeypatch.setattr(ErasureSweeper, "sweep", sweep)
+    async with open_node(node_options(tmp_path / "data")) as node:
+        await eventually(lambda: sweep.call_count == 2)
+        health = await node.health.report()
+        assert [(code, "frame erasure" in text) for text, code in health.reason_codes.items()] == [
+            ("task-failed", True)
+        ]
+        assert (node.failed.done(), node.health.readiness_errors()) == (False, [])
+        monkeypatch.setattr("unibus._util.tasks.FAILURE_WINDOW", 0)
+        assert (await node.health.report()).status == "ok"
 
 
 async def test_background_task_exit_fails_the_node(tmp_path: Path) -> None:

@@ -47,6 +47,7 @@ _CONDITIONS = {
     "node-key-unconfirmed": "has a key that no admin has confirmed",
     "data-damaged": "has damaged data",
     "node-down": "has lost contact with another node",
+    "task-failed": "has a background task that keeps failing",
 }
 # The problems of a whole cluster, which several of its nodes report.
 _CLUSTER_CONDITIONS = {

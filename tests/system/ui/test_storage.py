@@ -9,7 +9,7 @@ from playwright.async_api import Locator, Page, expect
 from tests.support.bus import RunningBus, run_bus
 from tests.support.polling import eventually
 from tests.support.ui import account_of
-from tests.system.ui.pages import OpenPage, check_all_variants, press, see, submit, visit
+from tests.system.ui.pages import Chat, OpenPage, check_all_variants, check_variants, press, see, submit, visit
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -68,6 +68,40 @@ async def test_size_is_unknown_while_the_node_measures(
         await visit(page, "Storage")
         await expect(cell(page, "chat", "Size of messages")).to_have_text("Unknown")
         await check_all_variants(page, "storage-unknown", "still measuring")
+
+
+async def test_a_first_visit_asks_again_soon(chat: Chat) -> None:
+    page = chat.page
+    await page.clock.install()
+    await visit(page, "Storage")
+    await see(page, "Size of files")
+    async with page.expect_request("**/api/storage", timeout=20_000):  # the usual interval is longer
+        await page.clock.fast_forward(2000)
+
+
+async def test_rooms_of_one_name_can_be_told_apart(node: RunningBus, open_page: OpenPage, tmp_path: Path) -> None:
+    name = "the room with a name that is too long for the sidebar"
+    await node.bootstrap("bob")
+    async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
+        await ada.admin.set_role("bob", "admin")  # so that ada needs no invitation
+        namesakes = [await ada.create_room(name), await bob.create_room(name)]
+        await namesakes[1].add("ada")
+        ended = await ada.direct("bob")
+        await (await bob.direct("ada")).leave()
+        await ada.direct("bob")
+    page = await open_page(account_of("ada", node.url, tmp_path))
+    sidebar = page.get_by_role("navigation")
+    for room in namesakes:
+        await expect(sidebar.get_by_text(room.id[:8])).to_be_in_viewport(ratio=1)
+    await expect(sidebar.get_by_role("link", name="@bob").filter(has_text="ended")).to_contain_text(ended.id[:8])
+
+    await visit(page, "Storage")
+    for room in namesakes:
+        await expect(page.get_by_role("row").filter(has_text=room.id[:8])).to_contain_text(name)
+    await expect(page.get_by_role("row").filter(has_text=ended.id[:8])).to_contain_text("ended")
+    await check_variants(page, "storage-namesakes", "All rooms")
+    await page.evaluate("location.hash = '/menu'")
+    await check_variants(page, "sidebar-namesakes", "Direct messages")
 
 
 async def test_a_limit_that_endangers_a_job_is_confirmed(open_page: OpenPage, tmp_path: Path) -> None:

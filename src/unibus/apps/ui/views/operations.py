@@ -27,6 +27,7 @@ class NodeView(View):
 class RoomStorageView(View):
     """What a room stores, according to a node. `message_bytes` is None if the node does not know."""
 
+    id: str
     name: str
     message_bytes: int | None
     file_bytes: int
@@ -96,6 +97,7 @@ def _collect_heartbeats(results: Sequence[NodeHealth]) -> dict[str, bool]:
 def room_storage_view(room: RoomUsage) -> RoomStorageView:
     """Describe what a room stores."""
     return RoomStorageView(
+        id=room.id,
         name=room.name,
         message_bytes=room.estimated_message_bytes,
         file_bytes=room.blob_bytes,

@@ -26,9 +26,11 @@ import {
 } from "../common/format.js";
 import { useFreshResource } from "../common/freshness.js";
 import { Pages } from "../common/paging.js";
+import { hasEnded, RoomNote } from "../rooms/name.js";
 
 const HEALTH_INTERVAL_MS = 2000;
 const BACKUP_INTERVAL_MS = 10_000;
+const FIRST_STORAGE_INTERVAL_MS = 1000;
 const STORAGE_INTERVAL_MS = 30_000;
 const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
 const REPLICA_TONES = { intact: "good", rebuilding: "warn", damaged: "bad" };
@@ -90,29 +92,44 @@ function NodeStorage({ name, health }) {
     <//>`;
 }
 
-export const Storage = () => html`
-  <${Header} title="Storage" subtitle="Messages and files are stored encrypted" />
-  <div class="page" tabindex="0">
-    <h2>Message storage by node</h2>
-    <${Loaded} resource=${useResource("nodes", 0, STORAGE_INTERVAL_MS)}>${(nodes) => html`<div class="tiles">${nodes.map(NodeStorage)}</div>`}<//>
-    <h2>All rooms</h2>
-    <${Loaded} resource=${useResource("storage", 0, STORAGE_INTERVAL_MS)}>${(rooms) => html`
-      <${Table} label="Rooms" columns=${["Room", "Size of messages", "Size of files", "Last message", "Age limit", "Message size limit"]}>
-        ${rooms.map(
-          ({ name, message_bytes, file_bytes, last_message_at, retention }) => html`
-          <tr>
-            <td class="wrap wide"><strong>${name}</strong></td>
-            <td data-label="Size of messages">${message_bytes === null ? "Unknown" : formatSize(message_bytes)}</td>
-            <td data-label="Size of files">${formatSize(file_bytes)}</td>
-            <td data-label="Last message">${last_message_at ? formatDateTime(last_message_at) : "None"}</td>
-            <td data-label="Age limit">${retention.seconds ? formatPeriod(retention.seconds) : "None"}</td>
-            <td data-label="Message size limit">${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
-          </tr>`,
-        )}
-      <//>
-      ${rooms.some((room) => room.message_bytes === null) && html`<small>A size is unknown while the node is still measuring it, or if the node does not store the messages itself.</small>`}`}
+function RoomStorage({ room, ...note }) {
+  const { message_bytes, file_bytes, last_message_at, retention } = room;
+  return html`
+    <tr>
+      <td class="wrap wide"><strong>${room.name}</strong><${RoomNote} id=${room.id} ...${note} /></td>
+      <td data-label="Size of messages">${message_bytes === null ? "Unknown" : formatSize(message_bytes)}</td>
+      <td data-label="Size of files">${formatSize(file_bytes)}</td>
+      <td data-label="Last message">${last_message_at ? formatDateTime(last_message_at) : "None"}</td>
+      <td data-label="Age limit">${retention.seconds ? formatPeriod(retention.seconds) : "None"}</td>
+      <td data-label="Message size limit">${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
+    </tr>`;
+}
+
+function RoomsStorage({ rooms, state }) {
+  const byName = Map.groupBy(rooms, (room) => room.name);
+  const ended = new Set(state.rooms.filter(hasEnded).map((room) => room.id));
+  const toRow = (room) => html`
+    <${RoomStorage} key=${room.id} room=${room} hasNamesake=${byName.get(room.name).length > 1} isEnded=${ended.has(room.id)} />`;
+  return html`
+    <${Table} label="Rooms" columns=${["Room", "Size of messages", "Size of files", "Last message", "Age limit", "Message size limit"]}>
+      ${rooms.map(toRow)}
     <//>
-  </div>`;
+    ${rooms.some((room) => room.message_bytes === null) && html`<small>A size is unknown while the node is still measuring it, or if the node does not store the messages itself.</small>`}`;
+}
+
+export function Storage({ state }) {
+  // A node starts to measure when it is first asked, so ask again soon, and then ever less often.
+  const [openedAt] = useState(Date.now());
+  const interval = Math.min(STORAGE_INTERVAL_MS, Math.max(FIRST_STORAGE_INTERVAL_MS, Date.now() - openedAt));
+  return html`
+    <${Header} title="Storage" subtitle="Messages and files are stored encrypted" />
+    <div class="page" tabindex="0">
+      <h2>Message storage by node</h2>
+      <${Loaded} resource=${useResource("nodes", 0, interval)}>${(nodes) => html`<div class="tiles">${nodes.map(NodeStorage)}</div>`}<//>
+      <h2>All rooms</h2>
+      <${Loaded} resource=${useResource("storage", 0, interval)}>${(rooms) => html`<${RoomsStorage} rooms=${rooms} state=${state} />`}<//>
+    </div>`;
+}
 
 const Backups = ({ at, bytes, directory, shares_disk, problem, omitted_rooms, copy_command }) => html`
   <h2>Backups</h2>

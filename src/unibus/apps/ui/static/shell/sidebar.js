@@ -7,6 +7,7 @@ import { Audit, Cluster, Server, Storage } from "../pages/operations.js";
 import { Invites, People } from "../pages/people.js";
 import { hasFirstSource } from "../phone/start.js";
 import { startDirectMessage } from "../rooms/direct.js";
+import { hasEnded, RoomNote } from "../rooms/name.js";
 import { createRoom } from "../rooms/room.js";
 import { UnsentMark } from "./marks.js";
 import { openSettings } from "./settings.js";
@@ -51,7 +52,7 @@ const Link = ({ to, route, icon, title, kind = "", children }) => html`
   </a>`;
 
 function roomIcon(room) {
-  if (room.archived || !room.role) return "archive";
+  if (room.archived || !room.role || room.abandoned) return "archive";
   if (room.level === "none") return "bell-off";
   if (room.snoozes.length) return "clock";
   return room.direct ? "user" : "hash";
@@ -66,8 +67,9 @@ function RoomCount({ room }) {
 }
 
 const RoomLink = ({ room, route }) => html`
-  <${Link} to=${room.id} route=${route} title=${room.label} icon=${roomIcon(room)}
+  <${Link} to=${room.id} route=${route} title=${room.name} icon=${roomIcon(room)}
     kind=${room.unread > 0 && room.level !== "none" ? "unread" : ""}>
+    <${RoomNote} id=${room.id} hasNamesake=${room.label !== room.name} isEnded=${hasEnded(room)} />
     <${UnsentMark} room=${room} route=${route} />
     <${RoomCount} room=${room} />
   <//>`;

@@ -8,9 +8,13 @@ import pytest
 def fail_once(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> None:
     """Make the next call of a method or function raise `RuntimeError("injected")`, and speed up restarts."""
     original = getattr(owner, name)
+    has_failed = False
 
-    def fail(*_arguments: Any, **_options: Any) -> None:
-        monkeypatch.setattr(owner, name, original)
+    def fail(*arguments: Any, **options: Any) -> Any:
+        nonlocal has_failed
+        if has_failed:
+            return original(*arguments, **options)
+        has_failed = True
         raise RuntimeError("injected")
 
     monkeypatch.setattr(owner, name, fail)

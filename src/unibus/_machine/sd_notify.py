@@ -47,14 +47,14 @@ def watchdog_interval(environment: Mapping[str, str], pid: int) -> float | None:
     return int(microseconds) / 2e6
 
 
-async def feed_watchdog(*tasks: asyncio.Task[None]) -> None:
-    """Ping systemd's watchdog, if there is one, while the event loop runs and none of `tasks` has ended.
+async def feed_watchdog() -> None:
+    """Ping systemd's watchdog, if there is one, while the event loop runs.
 
     Each ping also sets the timeout, so a unit can give WATCHDOG_USEC as a plain variable instead of `WatchdogSec=`.
     """
     address = socket_address(os.environ.get("NOTIFY_SOCKET", ""))
     interval = watchdog_interval(os.environ, os.getpid())
-    while address and interval and not any(task.done() for task in tasks):
+    while address and interval:
         send_fields(address, {"WATCHDOG_USEC": os.environ["WATCHDOG_USEC"], "WATCHDOG": "1"})
         await asyncio.sleep(interval)
 

@@ -135,7 +135,7 @@ async def _serve(cli: CliContext, settings: Settings) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
             asyncio.get_running_loop().add_signal_handler(number, stop)
-    watchdog = asyncio.create_task(feed_watchdog(server), name="watchdog")
+    watchdog = asyncio.create_task(feed_watchdog(), name="watchdog")
     with suppress(asyncio.CancelledError):
         await server
     watchdog.cancel()

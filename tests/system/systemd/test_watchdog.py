@@ -11,24 +11,22 @@ from tests.support.user_manager import PYTHON, UserManager
 from unibus._machine import sd_notify
 from unibus.ops.systemd.units import KINDS, WATCHDOG
 
-# Its only task ends when the file `end` appears.
+# Its event loop freezes when the file `end` appears.
 PROGRAM = """
-import asyncio, os, sd_notify
+import asyncio, os, sd_notify, time
 
-async def work():
+async def main():
+    watchdog = asyncio.create_task(sd_notify.feed_watchdog())
     while not os.path.exists("end"):
         await asyncio.sleep(0.1)
     os.remove("end")
-
-async def main():
-    await sd_notify.feed_watchdog(asyncio.create_task(work()))
-    await asyncio.Event().wait()
+    time.sleep(3600)
 
 asyncio.run(main())
 """
 
 
-def test_a_dead_task_is_restarted_and_a_starting_program_is_left_alone() -> None:
+def test_a_frozen_program_is_restarted_and_a_starting_program_is_left_alone() -> None:
     with tempfile.TemporaryDirectory(prefix="unibus-watchdog-") as name, UserManager(Path(name)) as manager:
         shutil.copy(sd_notify.__file__, manager.home)
         (manager.home / "program.py").write_text(PROGRAM)

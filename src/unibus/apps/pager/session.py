@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Protocol
 
+from unibus._util.tasks import BackgroundTasks
 from unibus.apps.pager.changes import Changes
 from unibus.apps.pager.notice import Notice
 from unibus.apps.pager.preferences.file import Preferences
@@ -17,6 +18,7 @@ class UserSession(Protocol):
     preferences: Preferences
     changes: Changes
     status: SystemStatus
+    tasks: BackgroundTasks
 
     @property
     def feeds(self) -> Mapping[str, RoomFeed]:

@@ -4,7 +4,6 @@ The token is never put in a cookie, which browsers send to every port of a host,
 local users can read. It reaches the page in a URL fragment and comes back only in the Authorization header.
 """
 
-import asyncio
 import base64
 import hashlib
 import html
@@ -16,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from copy import copy
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from aiohttp import web
@@ -119,23 +118,25 @@ async def serve_ui(
     app[ON_STOP] = on_stop
     app.router.add_get("/api/launch", _prove_launch, name="launch")
     app.add_routes(routes)
-    tasks = [asyncio.create_task(session.run(), name="ui session")]
+    tasks = session.tasks
+    running = tasks.supervise(session.run, "session")
     if session.probes:
-        tasks.append(asyncio.create_task(session.probes.run(session.refresh_outage), name="self-test"))
+        tasks.supervise(partial(session.probes.run, session.refresh_outage), "self-test")
+    tasks.supervise(feed_watchdog, "watchdog")
     try:
         async with AsyncExitStack() as stack:
-            stack.push_async_callback(cancel_tasks, asyncio.create_task(feed_watchdog(*tasks), name="watchdog"))
             guard = None
             if public:
                 app[PUBLIC_ORIGIN] = public.origin
                 guard = await stack.enter_async_context(_serve_public(session, public))
             if ping_url:
-                pings = ping_monitor(URL(ping_url), session, lambda: guard is None or guard.pushes_work())
-                stack.push_async_callback(cancel_tasks, asyncio.create_task(pings, name="pings"))
+                pings = partial(ping_monitor, URL(ping_url), session, lambda: guard is None or guard.pushes_work())
+                stack.push_async_callback(cancel_tasks, tasks.supervise(pings, "pings"))
             url = await stack.enter_async_context(serve(app, HOST, port))
             yield await stack.enter_async_context(_notifying_desktop(session, launch.link(f"http://{HOST}:{url.port}")))
     finally:
-        await cancel_tasks(*tasks)
+        await cancel_tasks(running)  # first, because a second cancellation of its tasks would abort the last save
+        await tasks.close()
         await account.cancel_linking()
 
 
@@ -150,9 +151,8 @@ async def _notifying_desktop(session: Session, link: str) -> AsyncIterator[str]:
         threading.Thread(target=webbrowser.open, args=[page], daemon=True).start()  # some browsers block
 
     with ExitStack() as stack:
-        task = asyncio.create_task(
-            notify_desktop(session, session.local_outlet, open_route), name="desktop notifications"
-        )
+        notify = partial(notify_desktop, session, session.local_outlet, open_route)
+        task = session.tasks.supervise(notify, "desktop notifications")
         try:
             yield link
         finally:
@@ -183,7 +183,7 @@ async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterat
             first_run = FirstRun(session, profile, ServerLayout.load(), options.origin)
             app.add_routes(first_run.routes())
             app.middlewares.append(first_run.close_when_used)
-            stack.push_async_callback(cancel_tasks, asyncio.create_task(first_run.wait_for_profile(), name="first run"))
+            stack.push_async_callback(cancel_tasks, session.tasks.supervise(first_run.wait_for_profile, "first run"))
         if options.host_users:
             app[TAKE_TOKEN] = host.take_token
             app.add_routes(host.routes())
@@ -191,7 +191,7 @@ async def _serve_public(session: Session, options: PublicOptions) -> AsyncIterat
         # With one request on each connection, no proxy can mix up two clients, however it parses them.
         listener = serve(app, HOST, options.port, keep_alive=False, bind_advice="choose another --public-port")
         await stack.enter_async_context(listener)
-        stack.push_async_callback(cancel_tasks, asyncio.create_task(access.run(), name="paired browsers"))
+        stack.push_async_callback(cancel_tasks, session.tasks.supervise(access.run, "paired browsers"))
         yield guard
 
 

@@ -30,7 +30,7 @@ class Component:
         probe_url: A response from this URL, with any status, shows that the process is neither starting nor frozen.
         condense: Turns a line of the process's standard error into a line for the server's log, or "" to drop it.
         has_watchdog: Whether the process sends watchdog pings (sd_notify(3)). After its start, the pings replace the
-            probe, because strangers could starve the probe, and the probe does not notice a failed task.
+            probe, because strangers could starve the probe.
         start_timeout: Seconds to wait for the first response before killing the process.
     """
 

@@ -19,6 +19,7 @@ from aiohttp import ClientSession, web
 from yarl import URL
 
 from tests.support.gateway import AppBus
+from tests.support.internal_errors import fail_once
 from tests.support.phones import Interface, ReminderClock, serve_phones, subscribe
 from tests.support.polling import eventually
 from tests.support.proxies import ProxyState, proxied_nodes
@@ -29,8 +30,10 @@ from unibus.admin import new_recovery_code
 from unibus.apps._web import serve
 from unibus.apps.pager.notice import describe_ping_failure
 from unibus.apps.pager.outlet import Outlet
+from unibus.apps.pager.phones.delivery import PushDelivery
 from unibus.apps.pager.rules.decision import decide
 from unibus.apps.pager.self_test.verdict import UNREADABLE
+from unibus.apps.ui.public.follow_up import FollowUp
 from unibus.apps.ui.session.account import Account
 from unibus.apps.ui.session.session import Session
 from unibus.client._logs.replica import LogReplica
@@ -69,9 +72,9 @@ class Pager:
         account = Account(replace(self.profile, url=url or self.profile.url))
         async with serve_phones(account, self.service.url, ping_url=ping_url) as interface:
             await eventually(lambda: self.session.feeds[self.ops.id].state.complete)
-            yield await self._open_page(interface)
+            yield await self.open_page(interface)
 
-    async def _open_page(self, interface: Interface) -> ClientSession:
+    async def open_page(self, interface: Interface) -> ClientSession:
         if self.subscriber:
             return await interface.browser(self.cookie)
         page = await interface.pair("phone")
@@ -604,6 +607,33 @@ async def test_a_room_that_stops_the_reader_or_never_loads_is_an_outage(
     async with serve_phones(Account(pager.profile), pager.service.url):
         await eventually(lambda: f"Cannot read {pager.ops.name}" in [item.title for item in pager.session.problems()])
         assert not pager.session.can_read
+
+
+@pytest.mark.parametrize(
+    ("owner", "method"),
+    [
+        (PushDelivery, "update"),
+        (PushDelivery, "_deliver"),
+        (FollowUp, "_follow_journal"),
+        (Session, "follow"),
+        (Session, "_probe"),
+    ],
+)
+async def test_alerts_arrive_after_an_internal_error(
+    pager: Pager, monkeypatch, caplog, owner: type, method: str
+) -> None:
+    fail_once(monkeypatch, owner, method)
+    account = Account(pager.profile)
+    async with serve_phones(account, pager.service.url) as interface:
+        await eventually(lambda: pager.session.can_read and pager.ops.id in pager.session.feeds)
+        await pager.open_page(interface)
+        await eventually(lambda: bool(pager.outlets))
+        await pager.fire("Leak")
+        assert (await pager.receive())["title"] == "Leak"
+        await eventually(lambda: "RuntimeError: injected" in caplog.text)
+        assert pager.session.find_failure().cause == "task"
+        monkeypatch.setattr("unibus._util.tasks.FAILURE_WINDOW", 0)
+        assert pager.session.find_failure() is None
 
 
 async def test_a_room_that_the_node_hides_at_the_start_is_an_outage(

@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 
 from unibus._errors import UnreachableError
 from unibus._util.tasks import backoff_delays, cancel_tasks
@@ -92,6 +93,7 @@ class PushDelivery:
     async def aclose(self) -> None:
         """Stop pushing."""
         await cancel_tasks(*self._tasks)
+        self._running.clear()
 
     def update(self, browsers: Mapping[str, Browser]) -> None:
         """Push to exactly these browsers. One whose subscription has expired keeps its cursors for the next."""
@@ -100,7 +102,9 @@ class PushDelivery:
             self._running.pop(key).cancel()
         for key in subscribed - self._running.keys():
             outlet = Outlet(self._session, _OUTLET_PREFIX + key[0], replaces=not key[1].is_apple)
-            self._running[key] = self._track(asyncio.create_task(self._deliver(outlet, *key), name="push"))
+            self._running[key] = self._track(
+                self._session.tasks.supervise(partial(self._deliver, outlet, *key), "push")
+            )
         records = self._session.preferences.deliveries.destinations
         for name in list(records):
             if name.startswith(_OUTLET_PREFIX) and name.removeprefix(_OUTLET_PREFIX) not in browsers:
@@ -123,7 +127,7 @@ class PushDelivery:
                 await self._send(subscription, notice)
 
         for subscription in filter(None, (browser.subscription for browser in browsers)):
-            self._track(asyncio.create_task(send(subscription), name="last push"))
+            self._track(self._session.tasks.spawn(send(subscription), "last push"))
 
     def _track(self, task: asyncio.Task[None]) -> asyncio.Task[None]:
         self._tasks.add(task)

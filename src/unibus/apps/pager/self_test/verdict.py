@@ -115,6 +115,7 @@ class Evidence:
     Attributes:
         failing_room: The name of a room that the pager cannot read, if there is any.
         heartbeat_age: The seconds since the last heartbeat of the server's gateway, or None if none is expected.
+        has_failing_task: Whether a background task of the web interface has recently had an internal error.
     """
 
     is_disconnected: bool = False
@@ -122,6 +123,7 @@ class Evidence:
     server: ServerEvidence = ServerEvidence()
     heartbeat_age: float | None = None
     pushes_work: bool = True
+    has_failing_task: bool = False
 
 
 def find_failure(evidence: Evidence) -> Failure | None:
@@ -141,7 +143,7 @@ def find_failure(evidence: Evidence) -> Failure | None:
         (server.has_certificate_expired, CERTIFICATE_EXPIRED),
         (evidence.failing_room is not None, replace(UNREADABLE, title=f"Cannot read {evidence.failing_room}")),
         (is_heartbeat_late or bool(reasons - {"room-lost", "task-failed"}), NOT_DELIVERING),
-        ("task-failed" in reasons, TASK_FAILS),
+        (evidence.has_failing_task or "task-failed" in reasons, TASK_FAILS),
         # The address pages later than the failures above, and so must not hide them.
         (server.address.state == "fails", replace(ADDRESS_FAILS, detail=address_detail)),
         (not evidence.pushes_work, PUSHES_REFUSED),

@@ -109,22 +109,22 @@ class PublicAccess:
 
     async def run(self) -> None:
         """Until cancelled, push to the paired browsers and disconnect all others."""
+        async with aclosing(self._delivery), aclosing(self._follow_up):  # pushes continue if that task fails
+            await self.session.tasks.supervise(self._follow_changes, "follow pairings")
+
+    async def _follow_changes(self) -> None:
         reported = ""
-        async with (
-            aclosing(self._delivery),
-            aclosing(self._follow_up),
-            aclosing(self.session.changes.follow(POLL_INTERVAL)) as changes,
-        ):
+        async with aclosing(self.session.changes.follow(POLL_INTERVAL)) as changes:
             async for _ in changes:
                 paired: Mapping[str, Browser] = {}
                 try:
                     paired = self._follow_pairings()
                 except UnibusError as error:
                     if error.message != reported:
-                        _log.warning(
-                            "phone access and push notifications are unavailable: %s", reported := error.message
-                        )
-                self.disconnect(keep=paired)
+                        reported = error.message
+                        _log.warning("phone access and push notifications are unavailable: %s", reported)
+                finally:
+                    self.disconnect(keep=paired)
 
     def _follow_pairings(self) -> Mapping[str, Browser]:
         """Apply changes to the pairing file, and return its browsers."""

@@ -78,7 +78,7 @@ class FollowUp:
 
     def _start(self, name: str, job: Callable[[], Awaitable[None]]) -> None:
         if name not in self._tasks:
-            self._tasks[name] = asyncio.create_task(self._run(name, job), name=name)
+            self._tasks[name] = self._session.tasks.spawn(self._run(name, job), name)
 
     async def _run(self, name: str, job: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -88,6 +88,9 @@ class FollowUp:
             if name not in self._failing:
                 self._failing.add(name)
                 _log.warning("cannot %s yet: %s", name, error.message)
+            await asyncio.sleep(RETRY_DELAY)
+        except Exception as error:  # noqa: BLE001 - `update` starts the job again, if the job is still due
+            self._session.tasks.report(name, error)
             await asyncio.sleep(RETRY_DELAY)
         finally:
             del self._tasks[name]

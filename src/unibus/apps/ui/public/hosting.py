@@ -18,7 +18,7 @@ from unibus import Profile
 from unibus._errors import describe_os_error
 from unibus._machine import profile_files
 from unibus._util.rate_limit import TokenBuckets
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.admin import DirectorySnapshot, Invite, InviteToken
 from unibus.apps.pager.phones.pairing import (
     Browser,
@@ -115,9 +115,8 @@ class HostedAccess(PublicAccess):
 
     async def run(self) -> None:
         """Stay connected, and push, until cancelled."""
-        async with self._sender.running(), asyncio.TaskGroup() as group:
-            group.create_task(self.session.run())
-            group.create_task(super().run())
+        async with self._sender.running():
+            await wait_first(self.session.tasks.supervise(self.session.run, "hosted session"), super().run())
 
     def _follow_device(self) -> None:
         """Unpair nobody when the node rejects the user: they could not pair again by themselves."""
@@ -210,7 +209,7 @@ class Host:
             with self._reporting(invite):
                 self._register(invite, load_identity(profile.identity).device.nkey)
                 self._serve(invite)
-        watcher = asyncio.create_task(self._watch(), name="hosted users")
+        watcher = self._owner.tasks.supervise(self._watch, "hosted users")
         try:
             yield
         finally:
@@ -237,16 +236,8 @@ class Host:
             pairings = HostedPairings(profile)
             sender = PushSender(pairings.publish(origin), origin, self._options.push_services)
             self.users[invite] = HostedAccess(Session(Account(profile), self._owner), pairings, sender, self._spool)
-            self._tasks[invite] = asyncio.create_task(self._run(invite), name="hosted user")
+            self._tasks[invite] = self._owner.tasks.supervise(self.users[invite].run, "hosted user")
         return self.users[invite]
-
-    async def _run(self, invite: str) -> None:
-        while True:
-            try:
-                await self.users[invite].run()
-            except Exception:  # noqa: BLE001 - nobody would notice that this user's alerts have stopped
-                _log.exception("internal error while serving a hosted user")
-            await asyncio.sleep(RETRY_INTERVAL)
 
     async def _watch(self) -> None:
         while True:

@@ -14,7 +14,7 @@ from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import ServerLayout
-from unibus._util.tasks import cancel_tasks
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_internal_errors
 from unibus._util.version import full_version
 from unibus.apps._sources.identity import GatewayCache
 from unibus.apps._sources.management import LocalGateway
@@ -60,6 +60,7 @@ class Session:
         local_outlet: Shared by this machine's tabs and its desktop.
         outbox: The local page's, while the user has a profile that is not rejected. Hosted users have none.
         status: The problems of the system itself.
+        tasks: Owns the background tasks of the process. Its users share them, and its operator learns of failures.
         probes: Set in a whole server, whose users share them.
         announcements: A marker that changes when the security journal grows or is read, or "" while it is empty.
     """
@@ -79,6 +80,7 @@ class Session:
         self.local_outlet = Outlet(self, LOCAL_OUTLET, LOCAL_MERGE_INTERVAL)
         self.outbox: Outbox | None = None
         self.status = SystemStatus(self.changes)
+        self.tasks: BackgroundTasks = host.tasks if host else BackgroundTasks(log_internal_errors(_log))
         self.probes: ServerProbes | None = host.probes if host else None
         if server_origin:
             self.probes = ServerProbes(server_origin, ServerLayout.load())
@@ -138,15 +140,13 @@ class Session:
 
     async def run(self) -> None:
         """Connect, and stay connected until cancelled. After a revocation, wait for a recovery."""
+        self._forget_client()  # after an internal error, the client and its feeds are closed
         while True:
             profile = await self.account.wait()
             with self._keep_unsent(profile), suppress(UnknownUserError):
                 await self._repeat(partial(self._run_client, profile))
             self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
-            self._client = None
-            self.error = None
-            self.feeds = {}
-            self.invitations = []
+            self._forget_client()
             if self._server_origin:
                 await self._wait_out_rejection()
                 continue
@@ -172,6 +172,12 @@ class Session:
                     store.destroy()
                 except KeyStoreError as error:
                     _log.warning("the drafts and unsent messages were not deleted: %s", error.message)
+
+    def _forget_client(self) -> None:
+        self._client = None
+        self.error = None
+        self.feeds = {}
+        self.invitations = []
 
     async def _wait_out_rejection(self) -> None:
         """Treat it as an outage: it is not signed, and a server's owner may have no shell to pair browsers again."""
@@ -214,22 +220,38 @@ class Session:
             self.held_device_ids.add(client.devices.current.id)  # a first run or a recovery creates a device
             self._client = client
             self.error = None
-            self.follow(*rooms)
-            operations = [self._follow_events, self._probe, self._follow_invites, self._follow_room_problems]
-            if not self.hosted:
-                operations.append(partial(self.status.watch_nodes, client, lambda: self.is_online))
-            if self.outbox:
-                operations.append(self.outbox.run)
-            tasks = [asyncio.create_task(self._repeat(operation)) for operation in operations]
-            tasks.append(asyncio.create_task(self._keep_saving()))
+            rejected = asyncio.Event()
+            tasks = self._start_following(client, rejected.set)
             try:
-                # Unlike gather, this does not cancel the tasks itself: a second cancellation would abort the last save.
+                self.follow(*rooms)
                 with watch_logs(client, self.changes.notify):
-                    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
-                await asyncio.gather(*done)
+                    await rejected.wait()
             finally:
                 await cancel_tasks(*tasks)
                 await asyncio.gather(*(feed.close() for feed in self.feeds.values()))
+        raise UnknownUserError
+
+    def _start_following(self, client: Client, on_rejected: Callable[[], None]) -> list[asyncio.Task[None]]:
+        """Start the tasks of one connection. `on_rejected` is called if the bus rejects this device."""
+
+        async def repeat(operation: Callable[[], Awaitable[None]]) -> None:
+            try:
+                await self._repeat(operation)
+            except UnknownUserError:
+                on_rejected()
+
+        operations: dict[str, Callable[[], Awaitable[None]]] = {
+            "follow events": self._follow_events,
+            "probe the bus": self._probe,
+            "follow invites": self._follow_invites,
+            "check rooms": self._follow_room_problems,
+        }
+        if not self.hosted:
+            operations["watch nodes"] = partial(self.status.watch_nodes, client, lambda: self.is_online)
+        if self.outbox:
+            operations["send the outbox"] = self.outbox.run
+        tasks = [self.tasks.supervise(partial(repeat, run), name) for name, run in operations.items()]
+        return [*tasks, self.tasks.supervise(self._keep_saving, "save preferences")]
 
     async def save_preferences(self, change: Callable[[Preferences], None] = lambda _: None) -> None:
         """Save the preferences with a user's choice, which takes effect only once it is on the disk.
@@ -467,6 +489,7 @@ class Session:
             server=server,
             heartbeat_age=heartbeat_age,
             pushes_work=pushes_work,
+            has_failing_task=not self.hosted and bool(self.tasks.failing),
         )
         return find_failure(evidence)
 

@@ -105,7 +105,7 @@ async def test_search_stops_but_never_with_an_empty_page(
     async with shared_bus.connect_as("ada") as ada:
         feed = RoomTimeline(ada, room, Preferences(), warnings := Warnings(), Changes())
         await feed.close()
-        assert [message.text for message in await feed.history(3)] == ["first", "second", "last"]
+        assert [message.text for message in await feed.history.fetch(3)] == ["first", "second", "last"]
         assert ["bob sent" in warning.detail for warning in warnings.active.values()] == [True]
 
 

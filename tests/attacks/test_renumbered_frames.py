@@ -31,4 +31,4 @@ async def test_reply_keeps_its_question(server: Node, endpoint: BusEndpoint) -> 
         feed = RoomTimeline(ada, room, Preferences(), Warnings(), Changes())
         await feed.close()  # it has no recent messages, so only the hint can lead to the quote
         with pytest.raises(NotFoundError):
-            await feed.find(harmless.id, first.position)
+            await feed.history.find(harmless.id, first.position)

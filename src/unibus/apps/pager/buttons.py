@@ -94,7 +94,7 @@ async def _deny(button: Button, feed: RoomFeed, changes: Changes) -> None:
 
 
 async def _reply(message: Message, text: str, feed: RoomFeed, changes: Changes) -> None:
-    position = await feed.send(secrets.token_hex(16), text, message, None, content_type=None, attempted=False)
+    position = await feed.sender.send(secrets.token_hex(16), text, message, None, content_type=None, attempted=False)
     await changes.wait_until(lambda: feed.state.position >= position)
 
 
@@ -102,7 +102,7 @@ async def _find_alert(button: Button, feed: RoomFeed) -> Message:
     for state in feed.state.items.alerts.values():
         if state.message.id == button.message:  # that of an overdue check may no longer be stored
             return state.message
-    return await feed.find(button.message, button.position)
+    return await feed.history.find(button.message, button.position)
 
 
 def _check_alert(shown: Message, items: OpenItems) -> bool:

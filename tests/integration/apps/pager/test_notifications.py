@@ -32,8 +32,8 @@ from unibus.apps._sources.check_state import Check
 from unibus.apps._sources.checks import build_notice
 from unibus.apps._sources.tokens import CheckSettings, Token
 from unibus.apps.pager.outlet import Outlet
-from unibus.apps.pager.rooms.feed import RoomFeed
 from unibus.apps.pager.rooms.state import RoomState
+from unibus.apps.pager.rooms.state_loader import StateLoader
 from unibus.apps.ui.menu import install_menu_entry
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session.account import Account
@@ -72,7 +72,12 @@ async def node(tmp_path: Path) -> AsyncIterator[RunningBus]:
 
 @pytest.fixture
 async def team(node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Team]:
-    for name in ("pager.changes.MIN_INTERVAL", "ui.session.session.RETRY_INTERVAL", "pager.rooms.feed.RETRY_INTERVAL"):
+    for name in (
+        "pager.changes.MIN_INTERVAL",
+        "ui.session.session.RETRY_INTERVAL",
+        "pager.rooms.feed.RETRY_INTERVAL",
+        "pager.rooms.state_loader.RETRY_INTERVAL",
+    ):
         monkeypatch.setattr(f"unibus.apps.{name}", 0.05)
     handle = f"u{secrets.token_hex(4)}"
     async with node.connect_as("ada") as ada, node.connect_as("bob") as bob:
@@ -606,7 +611,7 @@ async def test_an_outage_during_the_first_load_reads_no_old_history(
 async def test_a_request_for_cards_is_bounded_and_finds_open_alerts(team: Team) -> None:
     async def read_one(after: Position) -> list[Message]:
         reads.append(after)
-        page = await feed.newer(after, 1)
+        page = await feed.history.newer(after, 1)
         return page[:1]
 
     reads: list[Position] = []
@@ -695,7 +700,7 @@ async def test_submitted_jobs_and_their_results_notify_nobody(team: Team, monkey
 
 
 async def test_a_backlog_delays_no_recent_alert(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(RoomFeed, "_load_unread", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(StateLoader, "_load_unread", lambda *_: asyncio.Event().wait())
     await team.bob.send(FAILURE)
     async with run_session(team) as session:
         assert (await session.local_outlet.next()).notice.title == "failed"

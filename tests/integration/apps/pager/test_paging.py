@@ -31,6 +31,7 @@ from unibus.apps._web import serve
 from unibus.apps.pager.notice import describe_ping_failure
 from unibus.apps.pager.outlet import Outlet
 from unibus.apps.pager.phones.delivery import PushDelivery
+from unibus.apps.pager.rooms import feed as feed_module
 from unibus.apps.pager.rules.decision import decide
 from unibus.apps.pager.self_test.verdict import UNREADABLE
 from unibus.apps.ui.public.follow_up import FollowUp
@@ -602,8 +603,8 @@ async def test_a_room_that_stops_the_reader_or_never_loads_is_an_outage(
         while (await pager.receive())["title"] != "Leak":
             pass
 
-    monkeypatch.setattr("unibus.apps.pager.rooms.feed.load_items", stall)
-    monkeypatch.setattr("unibus.apps.pager.rooms.feed.MAX_LOAD_TIME", 0)
+    monkeypatch.setattr("unibus.apps.pager.rooms.state_loader.load_items", stall)
+    monkeypatch.setattr("unibus.apps.pager.rooms.state_loader.MAX_LOAD_TIME", 0)
     async with serve_phones(Account(pager.profile), pager.service.url):
         await eventually(lambda: f"Cannot read {pager.ops.name}" in [item.title for item in pager.session.problems()])
         assert not pager.session.can_read
@@ -663,6 +664,15 @@ async def test_a_room_that_the_node_hides_at_the_start_is_an_outage(
         is_hidden = False
         await eventually(lambda: pager.session.find_failure() is None)
         assert pager.ops.id in pager.session.feeds
+
+
+async def test_a_missed_heartbeat_pages_after_an_internal_error(pager: Pager, monkeypatch, caplog) -> None:
+    async with pager.run():
+        fail_once(monkeypatch, feed_module, "catch_up")
+        await ping(pager.ops, "backup", 1)
+        assert "overdue" in (await pager.receive())["title"]
+        assert "RuntimeError: injected" in caplog.text
+        assert pager.session.find_failure().cause == "reader"
 
 
 async def test_a_room_whose_end_cannot_be_read_is_an_error_and_not_overdue(

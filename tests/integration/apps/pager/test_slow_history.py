@@ -22,7 +22,9 @@ from unibus.apps.pager.buttons import press
 from unibus.apps.pager.outlet import Outlet
 from unibus.apps.pager.preferences.deliveries import LOCAL_OUTLET
 from unibus.apps.pager.rooms import feed as feed_module
+from unibus.apps.pager.rooms import state_loader
 from unibus.apps.pager.rooms.feed import RoomFeed
+from unibus.apps.pager.rooms.history import RoomHistory
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session.account import Account
 from unibus.apps.ui.session.session import Session
@@ -41,13 +43,13 @@ class PeriodSince:
 
 
 class SkippingClock:
-    """The feed's clock, which a test moves `skipped` seconds ahead."""
+    """The state loader's clock, which a test moves `skipped` seconds ahead."""
 
     time = staticmethod(time.time)
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.skipped = 0.0
-        monkeypatch.setattr(feed_module, "time", self)
+        monkeypatch.setattr(state_loader, "time", self)
 
     def monotonic(self) -> float:
         return time.monotonic() + self.skipped
@@ -131,6 +133,7 @@ async def create_scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> As
     monkeypatch.setattr("unibus.apps.pager.rooms.loading.REOPEN_TIME", 0.4)
     monkeypatch.setattr(feed_module, "STOPGAP_DELAY", 0.2)
     monkeypatch.setattr(feed_module, "RETRY_INTERVAL", 0.1)
+    monkeypatch.setattr(state_loader, "RETRY_INTERVAL", 0.1)
     async with run_bus(tmp_path / "bus", users=["ada", "bob"]) as bus, bus.connect_as("bob") as bob:
         async with bus.connect_as("ada") as ada:
             await (await ada.create_room("ops")).add("bob")
@@ -186,14 +189,14 @@ async def test_refused_history_is_an_outage_only_after_an_hour(scenario: Scenari
     clock = SkippingClock(monkeypatch)
     async with scenario.run_pager():
         await eventually(lambda: scenario.session.can_read)
-        clock.skipped = feed_module.MAX_LOAD_TIME + 1
+        clock.skipped = state_loader.MAX_LOAD_TIME + 1
         assert scenario.feed.is_failing
         await eventually(lambda: scenario.session.can_read)  # after the next read has given up
         assert scenario.session.find_failure() is None
         assert scenario.feed.is_loaded == (refused == "only the open items")
         assert not scenario.feed.summarize().waiting
 
-        clock.skipped = feed_module.MAX_REFUSED_LOAD_TIME
+        clock.skipped = state_loader.MAX_REFUSED_LOAD_TIME
         await scenario.wait_for_refusals(17)  # more than one read's attempts
         assert scenario.feed.is_failing
         scenario.loaded_after = 0
@@ -287,7 +290,9 @@ async def test_button_does_not_take_an_unloaded_item_for_closed(scenario: Scenar
         await eventually(lambda: scenario.session.can_read)
         with monkeypatch.context() as patch:
             patch.setattr("unibus.apps.pager.buttons.TIMEOUT", 0.5)
-            patch.setattr(RoomFeed, "find", AsyncMock(return_value=message))  # the node can serve a part of the history
+            patch.setattr(
+                RoomHistory, "find", AsyncMock(return_value=message)
+            )  # the node can serve a part of the history
             with pytest.raises(UnreachableError, match="not confirmed"):
                 await press(notice.button, scenario.feed, scenario.session.changes)
         scenario.loaded_after = 0

@@ -468,7 +468,7 @@ async def test_pages_and_abandoned_sends_are_bounded(site: Site, monkeypatch: py
     assert len(await call(reader, f"{path}/newer?after=0.0")) == 2
     assert (await call(reader, f"{path}/search?query=a"))["next"] == positions[3]
     assert await call(reader, f"{path}/search?query=z") == {"messages": [], "searched": 5, "next": None}
-    monkeypatch.setattr("unibus.apps.pager.rooms.feed.MAX_SENDS", 0)
+    monkeypatch.setattr("unibus.apps.pager.rooms.sender.MAX_SENDS", 0)
     assert (await fetch(reader, "POST", f"{path}/messages", json={"id": "m"}))[0] == 503
 
 

@@ -59,7 +59,7 @@ async def _upload(call: Call) -> str:
         raise web.HTTPRequestTimeout(text="the upload has stalled: check the connection") from error
     except OSError as error:
         raise StorageUnavailableError(f"cannot write a temporary file: {describe_os_error(error)}") from error
-    call.feed.last_upload = blob  # the page sends its message next
+    call.feed.sender.last_upload = blob  # the page sends its message next
     return blob.id
 
 

@@ -68,7 +68,7 @@ class _Position(Params):
 async def _list_around(call: Call, params: _Position) -> PageView:
     sequence, offset = params.position
     (older, has_older), newer = await asyncio.gather(
-        call.feed.older(Position(sequence, offset + 1)), call.feed.newer(params.position)
+        call.feed.older(Position(sequence, offset + 1)), call.feed.history.newer(params.position)
     )
     return PageView(messages=await _render(call, older + newer), older=has_older)
 
@@ -81,9 +81,9 @@ class _After(Params):
 @routes.get("/api/rooms/{room}/newer", Audience.PAIRED)
 async def _list_newer(call: Call, params: _After) -> list[MessageView] | None:
     """Return the next messages, or None to a `live` page that has fallen behind and should skip to the latest."""
-    if params.live and not call.feed.is_recent(params.after):
+    if params.live and not call.feed.recent.covers(params.after):
         return None
-    return await _render(call, await call.feed.newer(params.after))
+    return await _render(call, await call.feed.history.newer(params.after))
 
 
 class _LatestCursor(Params):
@@ -152,25 +152,25 @@ class _Lookup(Params):
 
 @routes.get("/api/rooms/{room}/messages/{id}", Audience.PAIRED)
 async def _get_message(call: Call, params: _Lookup) -> MessageView:
-    message = await call.feed.find(call.path("id"), params.near, exhaustive=params.exhaustive)
+    message = await call.feed.history.find(call.path("id"), params.near, exhaustive=params.exhaustive)
     return (await _render(call, [message]))[0]
 
 
 @routes.get("/api/rooms/{room}/messages/{id}/body", Audience.PAIRED)
 async def _get_body(call: Call, params: _Lookup) -> BodyView:
-    message = await call.feed.find(call.path("id"), params.near)
+    message = await call.feed.history.find(call.path("id"), params.near)
     return await _in_renderer(call, lambda: expanded_view(message.data, message.content_type))
 
 
 @routes.get("/api/rooms/{room}/messages/{id}/source", Audience.PAIRED)
 async def _get_source(call: Call, params: _Lookup) -> SourceView:
-    message = await call.feed.find(call.path("id"), params.near)
+    message = await call.feed.history.find(call.path("id"), params.near)
     return await _in_renderer(call, lambda: source_view(message))
 
 
 @routes.get("/api/rooms/{room}/messages/{id}/data", Audience.PAIRED)
 async def _get_data(call: Call, params: _Lookup) -> web.Response:
-    message = await call.feed.find(call.path("id"), params.near)
+    message = await call.feed.history.find(call.path("id"), params.near)
     return web.Response(body=message.data, content_type="application/octet-stream")
 
 
@@ -235,7 +235,7 @@ class _Deletion(Params):
 
 @routes.post("/api/rooms/{room}/messages/{id}/delete", Audience.PAIRED)
 async def _delete_message(call: Call, params: _Deletion) -> None:
-    message = await call.feed.find(call.path("id"), params.near)
+    message = await call.feed.history.find(call.path("id"), params.near)
     if call.paired and message.sender_id != call.client.user_id:
         raise ForbiddenError("a paired browser can delete only your own messages")
     await message.delete(whole_frame=params.whole_frame)

@@ -27,13 +27,13 @@ async def find_answer_problem(
     if _has_plainly_counted(feed.state.items, target_id, reply):
         return None
     try:
-        target = await feed.find(target_id, near)
+        target = await feed.history.find(target_id, near)
     except NotFoundError:
         return "This did not count, because the message that it answers is gone."
     if target.question is None:
         return _judge_command(feed.state.items.alerts.get(OpenItems.series_of(target)), target, reply)
     states = await feed.cards.find(feed.state, target.position, {target.position})
-    messages = await feed.newer(Position(reply.sequence, reply.offset - 1), limit=1)
+    messages = await feed.history.newer(Position(reply.sequence, reply.offset - 1), limit=1)
     for state in states:
         if isinstance(state, QuestionState) and state.message.id == target_id and messages:
             return _judge_answer(state, messages[0].text)

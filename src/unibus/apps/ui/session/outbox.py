@@ -217,6 +217,6 @@ class Outbox:
         media_type = mimetypes.guess_type(name)[0]
         with self._session.track_transfer(entry.id) as progress:
             blob = await feed.room.put_blob(io.BytesIO(content), name, media_type=media_type, progress=progress)
-        feed.last_upload = blob
+        feed.sender.last_upload = blob
         entry.blob = blob.id
         self._notify()

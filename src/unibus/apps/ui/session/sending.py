@@ -53,7 +53,7 @@ async def send_message(client: Client, feed: RoomTimeline, message: OutgoingMess
     reply_to: Message | str | None = None
     if target := message.reply_to:
         try:
-            reply_to = await feed.find(target.id, Position.parse(target.near))
+            reply_to = await feed.history.find(target.id, Position.parse(target.near))
         except NotFoundError:
             reply_to = target.id  # the reply is still sent, without a hint
     if isinstance(reply_to, Message) and _approves(message.text, reply_to) and not message.shown:
@@ -64,7 +64,7 @@ async def send_message(client: Client, feed: RoomTimeline, message: OutgoingMess
     else:  # without waiting for what others render
         content_type = choose()
     try:
-        return await feed.send(
+        return await feed.sender.send(
             message.id, message.text, reply_to, message.blob, content_type=content_type, attempted=message.attempted
         )
     except TooLargeError as error:

@@ -10,7 +10,8 @@ from unibus.apps.pager.changes import Changes
 from unibus.apps.pager.preferences.file import Preferences
 from unibus.apps.pager.preferences.read_marks import START
 from unibus.apps.pager.preferences.settings import DEFAULT_BACKUP_MINUTES
-from unibus.apps.pager.rooms.feed import PAGE_SIZE, RECENT_BYTES, SEARCH_PAGE_SIZE, RoomFeed
+from unibus.apps.pager.rooms.feed import RECENT_BYTES, RoomFeed
+from unibus.apps.pager.rooms.history import PAGE_SIZE, SEARCH_PAGE_SIZE
 from unibus.apps.pager.rooms.kinds import is_incoming
 from unibus.apps.pager.rooms.state import Summary
 from unibus.apps.ui.session.cards import CardStates
@@ -40,7 +41,7 @@ class RoomTimeline(RoomFeed):
     ) -> None:
         super().__init__(client, room, preferences, warnings, changes, max_bytes)
         self.cards = self._create_cards()
-        self.latest = LatestMessages(room, self._report)
+        self.latest = LatestMessages(room, self._reporter.report_rejection)
         self.queues = RoomQueues(room)
         self._room_changes: list[RoomChange] = []
         self._timeline = secrets.token_hex(8)  # changes when pages must discard the messages that they have
@@ -56,7 +57,7 @@ class RoomTimeline(RoomFeed):
 
     def on_deleted(self, event: Event) -> None:
         """Remove a deleted message here and from open pages."""
-        self.drop_deleted()
+        self.recent.drop_deleted()
         self._counted = None
         self._deleted.append(DeletionView(sender=event.user_id or "", id=event.message_id or ""))
         if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
@@ -64,7 +65,7 @@ class RoomTimeline(RoomFeed):
 
     def on_joined(self) -> None:
         """Remove the messages that were deleted while the user was no member, of which no event tells."""
-        self.drop_deleted()
+        self.recent.drop_deleted()
         self._counted = None
         self._reset_pages()
 
@@ -82,8 +83,8 @@ class RoomTimeline(RoomFeed):
         summary = self.summarize()
         read = self._preferences.read_marks.read_position(self.room.id)
         if summary is not self._counted:
-            unread = [message for message in self._recent if message.position > read]
-            self._unread_count = sum(is_incoming(message, self._client.user_id) for message in unread)
+            unread = self.recent.list_after(read)
+            self._unread_count = sum(is_incoming(message, self.user_id) for message in unread)
             self._counted = summary
         snoozes = [
             snooze
@@ -109,7 +110,7 @@ class RoomTimeline(RoomFeed):
             heartbeat=local.is_heartbeat_room(self.room),
             loaded=self.is_loaded or not self.room.role,
             error=self.error,
-            timeline=f"{self._timeline}-{self.lost_count}",
+            timeline=f"{self._timeline}-{self.recent.lost_count}",
             deleted=self._deleted,
             last=str(self.last),
             read=str(read),
@@ -134,21 +135,21 @@ class RoomTimeline(RoomFeed):
         Where frequent pings would fill a page, it leaves out the earlier ones and reaches further back.
         """
         page = await self._read_older(before)
-        has_older = self.is_full(page)
+        has_older = self.history.is_full(page)
         for _ in range(MAX_PING_PAGES):
             shown = drop_earlier_pings(page)
-            if not has_older or self.is_full(shown, PAGE_SIZE // 2):
+            if not has_older or self.history.is_full(shown, PAGE_SIZE // 2):
                 break
-            earlier = await self.history(SEARCH_PAGE_SIZE, page[0].position)
-            has_older = self.is_full(earlier, SEARCH_PAGE_SIZE)
+            earlier = await self.history.fetch(SEARCH_PAGE_SIZE, page[0].position)
+            has_older = self.history.is_full(earlier, SEARCH_PAGE_SIZE)
             page = drop_earlier_pings(earlier + shown)
         return page[-PAGE_SIZE:], has_older or len(page) > PAGE_SIZE
 
     async def _read_older(self, before: Position | None) -> list[Message]:
-        cached = [message for message in self._recent if before is None or message.position < before]
-        if len(cached) >= PAGE_SIZE or self.is_recent(START):
+        cached = [message for message in self.recent if before is None or message.position < before]
+        if len(cached) >= PAGE_SIZE or self.recent.covers(START):
             return cached[-PAGE_SIZE:]
-        return await self.history(PAGE_SIZE, before)
+        return await self.history.fetch(PAGE_SIZE, before)
 
     async def search(self, query: str, before: Position | None) -> tuple[list[Message], int, Position | None]:
         """Find messages with all words of `query`, newest first. Also return how many were read and where to resume."""
@@ -156,16 +157,16 @@ class RoomTimeline(RoomFeed):
         matches = []
         searched = 0
         while True:
-            page = await self.history(SEARCH_PAGE_SIZE, before)
+            page = await self.history.fetch(SEARCH_PAGE_SIZE, before)
             for message in reversed(page):
                 before = message.position
                 searched += 1
                 text = f"{message.handle} {message.source or ''} {plain_text(message)}".casefold().replace("’", "'")
                 if all(word in text for word in words):
                     matches.append(message)
-                if self.is_full(matches) or searched == MAX_SEARCHED:
+                if self.history.is_full(matches) or searched == MAX_SEARCHED:
                     return matches, searched, before
-            if not self.is_full(page, SEARCH_PAGE_SIZE):
+            if not self.history.is_full(page, SEARCH_PAGE_SIZE):
                 return matches, searched, None
 
     async def changes(self) -> list[RoomChange]:
@@ -175,7 +176,7 @@ class RoomTimeline(RoomFeed):
         return self._room_changes
 
     def _create_cards(self) -> CardStates:
-        return CardStates(self.room, partial(self.newer, limit=SEARCH_PAGE_SIZE))
+        return CardStates(self.room, partial(self.history.newer, limit=SEARCH_PAGE_SIZE))
 
     def _remember(self, message: Message) -> None:
         super()._remember(message)

@@ -172,7 +172,7 @@ def _result_view(result: Result, room_id: str) -> ResultView:
 
 
 def _message_view(last: LastMessage, feed: RoomFeed) -> LastMessageView:
-    message = feed.find_recent(last.id)
+    message = feed.recent.find(last.id)
     text = None
     if message is not None and not message.deleted:
         text = "Ping" if OpenItems.is_ping(message) else summarize(message)

@@ -244,6 +244,7 @@ def encode_message(
     expect: int | None = None,
     bot_depth: int | None = None,
     _due: int | None = None,
+    _searched: int | None = None,
 ) -> bytes:
     """Serialize the arguments of `Room.send`."""
     if source is not None and not is_valid_source(source):
@@ -269,6 +270,7 @@ def encode_message(
         "started_at": int(started_at.timestamp() * 1000) if started_at else None,
         "expect": expect,
         "to_queue": to_queue,
+        "searched": _searched,
     }
     if _due is not None:  # the kind hides the job from bots, and from workers that would run it at once
         fields.update(kind=QUEUE_EVENT, due=_due)
@@ -602,6 +604,14 @@ def due_of(message: Message) -> int:
     if block is None or block.due is None or queue_of(message) != "" or submitted_to(message) is None:
         return 0
     return block.due if type(block.due) is int and INVALID_DUE < block.due <= MAX_DUE else INVALID_DUE
+
+
+def searched_through(message: Message) -> int | None:
+    """Return the last frame in which the sender of a job had looked for its idempotency key, if the job says so."""
+    block = message._block  # noqa: SLF001 - same module
+    if block is None or type(block.searched) is not int or block.searched < 0 or submitted_to(message) is None:
+        return None
+    return block.searched
 
 
 def issued_at(message: Message) -> datetime:

@@ -258,7 +258,7 @@ class Room:
         """Send a message, or return the receipt of the stored message that has the idempotency key `key`."""
         check_key(key)
         sender = self.idempotent_sender()
-        if receipt := await sender._find_stored(key, self.retention.max_age):  # noqa: SLF001 - not public
+        if receipt := await sender.find_stored(key):
             return receipt
         await sender.load(catch_up=True)
         return await sender.send(key, data, **options)
@@ -549,8 +549,17 @@ class Room:
         others = await self.frame_messages(message.position) if whole_frame else []
         frame = frame_of(message).id
         await delete_attachments(self._blobs, [message, *(item for item in others if frame_of(item).id == frame)])
-        await self._log.append(lambda: build_deletion(self._log.state.deletions, message, whole_frame=whole_frame))
+        await self._delete_record(message, whole_frame=whole_frame)
         return count_remaining(self._log.state.deletions, message)
+
+    async def _delete_repeat(self, receipt: Receipt) -> None:
+        """Delete a job that has lost a race for its key. Its attachment stays, because the other job may share it."""
+        for message in await self.frame_messages(receipt):
+            if message.id == receipt.id:
+                await self._delete_record(message, whole_frame=False)
+
+    async def _delete_record(self, message: Message, *, whole_frame: bool) -> None:
+        await self._log.append(lambda: build_deletion(self._log.state.deletions, message, whole_frame=whole_frame))
 
     def _is_deleted(self, sender_id: str, message_id: str) -> bool:
         return self._log.state.deletions.hides(sender_id, message_id)

@@ -77,6 +77,7 @@ class HeaderBlock(StrictModel):
     expect: object = None
     to_queue: object = None
     due: object = None
+    searched: object = None
 
 
 class TextWithMembers(str):

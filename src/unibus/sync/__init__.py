@@ -267,6 +267,7 @@ class IdempotentSender(_Wrapper[unibus.IdempotentSender]):
 
     load = _blocking(unibus.IdempotentSender.load)
     find = _blocking(unibus.IdempotentSender.find)
+    find_stored = _blocking(unibus.IdempotentSender.find_stored)
     send = _blocking(unibus.IdempotentSender.send)
     forget = _blocking(_in_loop(unibus.IdempotentSender.forget))
 

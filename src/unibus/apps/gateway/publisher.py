@@ -127,7 +127,7 @@ class Publisher:
         problem = None
         try:
             may_be_stored = draft.key or attempt.failed_at  # otherwise the key is new
-            position = await self._bus.call(sender.find(attempt.key)) if may_be_stored else None
+            position = await self._bus.call(sender.find_stored(attempt.key)) if may_be_stored else None
             if position:
                 attachment = await self._compare(room, draft, position) if draft.key else attempt.attachment
             else:

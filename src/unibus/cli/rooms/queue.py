@@ -34,9 +34,9 @@ lazy from unibus.apps.queue_watch import QueueWatcher
 lazy from unibus.cli.rooms.send import diagnose_stall, report_unread_input, send_all, upload_file
 lazy from unibus.cli.standard_input import read_lines, read_whole
 lazy from unibus.client._attention.alerts import stored_at
-lazy from unibus.client._queues.job import delay_options, format_job_id, format_progress, label_state
+lazy from unibus.client._queues.job import delay_options, format_job_id, format_progress, label_state, parse_job_id
 lazy from unibus.client._queues.overview import DEFAULT_LATE, QueueOverview, QueueSummary
-lazy from unibus.client._queues.queue import DeclaredWorkers, find_declaration
+lazy from unibus.client._queues.queue import DeclaredWorkers, find_declaration, is_cancelled
 lazy from unibus.client._queues.rows import MAX_QUEUES
 lazy from unibus.client.room import address_to_queue, open_queue_overview
 lazy from unibus.queues import Job, Queue
@@ -397,8 +397,8 @@ def retry(
         raise click.UsageError("pass either the positions of failed jobs or --all")
 
     async def retry_jobs(target: Room) -> list[Job]:
-        group, jobs = await _find_jobs(target, queue, workers, positions, "failed")
-        retried = await group.retry(*jobs)
+        jobs = await _find_jobs(target, queue, workers, positions, "failed")
+        retried = await target.queue(queue, workers=workers).retry(*jobs)
         if left := len(jobs) - len(retried):
             print_note(f"not retried: {left:,}; run this again as a worker's user once the other jobs have finished")
         return retried
@@ -418,15 +418,19 @@ def cancel(cli: CliContext, room: str, positions: tuple[str, ...], queue: str, w
 
     The jobs' attachments are deleted too. A job can be cancelled by its sender or by a room owner.
 
-    You can pass an id from `unibus queue submit --no-wait` instead of a POSITION.
+    You can pass an id from `unibus queue submit --no-wait` instead of a POSITION. With ids, the command is safe to
+    repeat.
     """
 
-    async def cancel_jobs(target: Room) -> list[Job]:
-        group, jobs = await _find_jobs(target, queue, workers, positions, "unfinished")
+    async def cancel_jobs(target: Room) -> list[str]:
+        group = target.queue(queue, workers=workers)
+        earlier = {text for text in positions if "-" in text and await is_cancelled(group, text)}
+        remaining = tuple(text for text in positions if text not in earlier)
+        jobs = await _find_jobs(target, queue, workers, remaining, "unfinished") if remaining else []
         await group.cancel(*jobs)
-        return jobs
+        return [parse_job_id(job_id).id for job_id in sorted(earlier)] + [job.message.id for job in jobs]
 
-    ids = [job.message.id for job in cli.run_in_room(room, cancel_jobs)]
+    ids = cli.run_in_room(room, cancel_jobs)
     cli.print_result({"room": room, "queue": queue, "cancelled": ids}, f"cancelled {_count_jobs(len(ids))}")
 
 
@@ -511,8 +515,8 @@ async def _list_jobs(room: Room, queue: Queue) -> AsyncIterator[Job]:
 
 async def _find_jobs(
     room: Room, queue: str, workers: tuple[str, ...], positions: tuple[str, ...], state: str
-) -> tuple[Queue, list[Job]]:
-    """Return the queue and its jobs in `state`, which is "failed" or "unfinished".
+) -> list[Job]:
+    """Return a queue's jobs in `state`, which is "failed" or "unfinished".
 
     If there are `positions`, return only those jobs. A job's id can stand in for its position.
     """
@@ -526,7 +530,7 @@ async def _find_jobs(
     if unknown := wanted.difference(*map(_names_of, jobs)):
         show = f"unibus queue show {room.id} --queue {queue}" + "".join(f" --worker {name}" for name in workers)
         raise NotFoundError(f"queue {queue} has no {state} job at {min(unknown)}: see `{show}`")
-    return group, jobs
+    return jobs
 
 
 def _names_of(job: Job) -> set[str]:

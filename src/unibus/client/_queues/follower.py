@@ -12,6 +12,7 @@ from unibus.client._queues.claim_order import ClaimOrder
 from unibus.client._queues.delayed import DelayedJobs
 from unibus.client._queues.events import Cancel, ClaimedJob, Update
 from unibus.client._queues.log import QueueLog
+from unibus.client._queues.repeats import RepeatFinder
 from unibus.client._queues.state import QueueState
 from unibus.client.messages import Message, frame_of
 from unibus.client.outages import retry_outages
@@ -57,6 +58,7 @@ class QueueFollower:
         self.precondition = self._queue.require_history(state)
         self.backlog = Backlog(state.waiting_after)
         self.claim_order = ClaimOrder(state)
+        self.repeats = RepeatFinder(self._queue, state)
         self.delayed = DelayedJobs(self._queue, state, self._listener.wake)
 
     async def run(self) -> None:
@@ -107,6 +109,7 @@ class QueueFollower:
                     elif isinstance(event, Update):
                         self.claim_order.record(event)
                     self.delayed.follow(message)
+                    self.repeats.follow(message)
                 self._listener.reconcile()
 
     def _check_lag(self, message: Message) -> None:

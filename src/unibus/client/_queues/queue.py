@@ -43,7 +43,7 @@ from unibus.client.messages import (
     submitted_to,
 )
 from unibus.client.outages import retry_outages
-from unibus.errors import BusRestoredError, ForbiddenError, InvalidInputError, JobError
+from unibus.errors import BusRestoredError, ForbiddenError, InvalidInputError, JobError, NotFoundError
 from unibus.model.alerts import ALERT_HEADERS
 from unibus.model.names import HANDLE
 from unibus.model.room.queues import WorkerList
@@ -252,7 +252,8 @@ class Queue:
             delay: How long until the job may start, in seconds or as a `timedelta`. The limit is 366 days, or half the
                 room's age limit.
             at: When the job may start, instead of `delay`. The time needs a time zone. A past time means now.
-            idempotency_key: Stores the job only once, as for `submit`. A repeated call returns the first job's id.
+            idempotency_key: Stores the job only once, as for `submit`. A repeated call returns the first job's id,
+                even if both calls are simultaneous.
             **options: Headers, as for `Room.send`.
 
         Returns:
@@ -434,7 +435,9 @@ class Queue:
         return [job for job in recent + evicted if job.message.id in stored.active]
 
     async def cancel(self, *jobs: Job | str) -> None:
-        """Delete jobs, like `Message.delete`, and interrupt those that are running.
+        """Delete jobs, like `Message.delete`, and interrupt those that are running. The call is safe to repeat.
+
+        A cancelled job's idempotency key is free again.
 
         Args:
             *jobs: Jobs in any state, from `job` or `jobs`, or their ids.
@@ -443,7 +446,7 @@ class Queue:
             ForbiddenError: This identity is neither a job's sender nor an owner of the room. Nothing is cancelled then.
             NotFoundError: An id is unknown, as for `job`. Nothing is cancelled then either.
         """
-        cancelled = await self._look_up_ids(jobs)
+        cancelled = [found for job in jobs if (found := await self._look_up_uncancelled(job))]
         user = self._context.user
         for job in cancelled:
             if user != job.message.sender_id and self._room_log.state.role(user, self._context.directory) != "owner":
@@ -451,6 +454,14 @@ class Queue:
         for job in cancelled:
             await self._room.delete_message(job.message)
             await self._log.send(Cancel(job=job.message.id))
+
+    async def _look_up_uncancelled(self, job: Job | str) -> Job | None:
+        try:
+            return job if isinstance(job, Job) else await self.job(job)
+        except NotFoundError:
+            if isinstance(job, str) and await is_cancelled(self, job):
+                return None
+            raise
 
     async def _look_up_ids(self, jobs: Sequence[Job | str]) -> list[Job]:
         return [job if isinstance(job, Job) else await self.job(job) for job in jobs]
@@ -537,6 +548,14 @@ def ignore_declarations(queue: Queue) -> Queue:
     """Make `queue` neither read nor write declarations."""
     queue._log.ignores_declarations = True  # noqa: SLF001 - a method would be public API
     return queue
+
+
+async def is_cancelled(queue: Queue, job_id: str) -> bool:
+    """Return whether the job with this id has been cancelled or deleted."""
+    room_log = queue._room_log  # noqa: SLF001 - a method would be public API
+    message_id = parse_job_id(job_id).id
+    await room_log.catch_up()
+    return room_log.state.deletions.find_sender(message_id) is not None
 
 
 def screen_jobs(queue: Queue, screen: Callable[[Message], Verdict]) -> None:

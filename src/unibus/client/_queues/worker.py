@@ -297,9 +297,13 @@ class Worker:
         if run.message is None:
             run.message = await retry_outages(partial(self._follower.fetch, job))
         message = run.message
+        is_repeat = message is not None and await retry_outages(partial(self._follower.repeats.is_repeat, message))
         if message is None:
             reason = "it was deleted, or removed by retention, before it ran"
             run.result = failures.refuse(job, label, job.sender, reason)
+        elif is_repeat:
+            log.info("skipped %s: an earlier job has the same idempotency key", label)
+            run.result = _Done()
         elif message.deleted:
             log.warning("skipped %s: it was deleted", label)
             run.result = _Done()

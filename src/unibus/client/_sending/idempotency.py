@@ -2,6 +2,8 @@
 
 The key is a header of its message, so a client learns which keys were used by reading the room. The node limits how
 often a user may start to read, so a client that keeps sending keys follows its user's messages instead.
+
+Two processes can still store one key at the same moment. For jobs, `key_index` then decides which one counts.
 """
 
 import asyncio
@@ -9,16 +11,17 @@ import re
 import time
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import NamedTuple, Protocol, Unpack
+from typing import NamedTuple, Protocol, Unpack, cast
 from weakref import WeakValueDictionary
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks, retrieve_exception
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._sending.batching import PublishFuture
+from unibus.client._sending.key_index import KEY_LIFETIME, MAX_KEYS, KeyedJob, KeyIndex
 from unibus.client._state.frame_order import MAX_CLOCK_SKEW
 from unibus.client.messages import (
     Message,
@@ -35,8 +38,6 @@ from unibus.errors import InvalidInputError, UnibusError
 from unibus.errors._remedies import Advice, Remedy
 from unibus.model.headers import HEADER_NAME
 
-KEY_LIFETIME = 3600.0  # seconds
-MAX_KEYS = 50_000  # per room; the oldest are forgotten first
 RECENT_MESSAGES = 250
 """How many of the latest messages are searched whatever their age, for callers that accept older keys."""
 RECENT_BYTES = 16 * 2**20
@@ -51,10 +52,20 @@ class _Follower(Protocol):
 
     async def catch_up(self) -> bool: ...
 
+    async def wait_for_frame(self, sequence: int) -> bool: ...
+
     async def close(self) -> None: ...
 
 
+class _Retention(Protocol):
+    @property
+    def max_age(self) -> int | None: ...
+
+
 class _Room(Protocol):
+    @property
+    def retention(self) -> _Retention: ...
+
     def messages(
         self, since: Message | datetime, *, follow: bool, on_rejected: Callable[[RejectedFrame], None]
     ) -> AsyncGenerator[Message]: ...
@@ -64,6 +75,8 @@ class _Room(Protocol):
     async def frame_messages(self, position: Receipt) -> list[Message]: ...
 
     def _follow_own(self, since: Message | datetime, on_message: Callable[[Message], None]) -> _Follower: ...
+
+    async def _delete_repeat(self, receipt: Receipt) -> None: ...
 
     def _is_deleted(self, sender_id: str, message_id: str) -> bool: ...
 
@@ -92,6 +105,15 @@ class SentKeys:
     loaded_at: float = 0.0  # when the last successful load began, in Unix seconds
     last_read: Message | None = None  # the user's keys up to this message are known, and the next load continues here
     follower: _Follower | None = None
+    jobs: KeyIndex | None = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.jobs = None if self.queue is None else KeyIndex(self.queue)
+
+    @property
+    def searched(self) -> int:
+        """The last frame up to which the user's keys are known."""
+        return self.last_read.position.sequence if self.last_read else 0
 
     async def close(self) -> None:
         """Stop reading keys."""
@@ -126,6 +148,15 @@ class IdempotentSender:
 
     async def find(self, key: str, max_age: float = KEY_LIFETIME) -> Receipt | None:
         """Return the receipt for a key that was used in the last `max_age` seconds, or None if nothing was stored."""
+        receipt = await self._find_sent(key, max_age)
+        if receipt is not None:
+            receipt = await self._choose_job(key, receipt)
+        if receipt is not None and self._is_cancelled(receipt):
+            self._forget_message(key, receipt)
+            return None
+        return receipt
+
+    async def _find_sent(self, key: str, max_age: float) -> Receipt | None:
         attempt = self._keys.attempts.get(key)
         if attempt is None or time.time() - attempt.used_at > max_age:
             return None
@@ -150,6 +181,9 @@ class IdempotentSender:
             if receipt := await self.find(key):
                 return receipt
             sent_at = time.time() - 0.001  # frames have timestamps in whole milliseconds
+            searched = self._keys.searched
+            if self._keys.jobs is not None and self._keys.loaded_at:
+                options |= cast("SendOptions", {"_searched": searched})
             future = self._enqueue(data, options, key)
             self._remember(key, future, sent_at)
             try:
@@ -158,25 +192,63 @@ class IdempotentSender:
                 if future.withdraw():
                     self.forget(key)
             self._remember(key, receipt, sent_at)
+            return receipt if receipt.sequence == searched + 1 else await self._choose_job(key, receipt)
+
+    async def _choose_job(self, key: str, receipt: Receipt) -> Receipt:
+        """Return the job that counts. If another process was first with the key, delete the job at `receipt`."""
+        keys = self._keys
+        if keys.jobs is None or not keys.loaded_at:
             return receipt
+        job = keys.jobs.find(self._user, key, receipt)
+        if job is None:
+            await self._read_through(receipt)
+            job = keys.jobs.find(self._user, key, receipt)
+        original = job and keys.jobs.find_original(key, job, self._is_void)
+        if original is None:
+            return receipt
+        self._remember(key, original.receipt, time.time(), device=original.device)
+        with suppress(UnibusError):  # workers skip the repeat anyway, unless the original is cancelled before it runs
+            await self._room._delete_repeat(receipt)  # noqa: SLF001 - not public
+        return original.receipt
+
+    async def _read_through(self, receipt: Receipt) -> None:
+        follower = self._keys.follower
+        if follower is None or follower.has_stopped or not await follower.wait_for_frame(receipt.sequence):
+            await self.load(catch_up=True)
+
+    def _is_void(self, job: KeyedJob) -> bool:
+        return self._is_cancelled(job.receipt) or self._room._is_revoked(job.device)  # noqa: SLF001 - not public
+
+    def _is_cancelled(self, receipt: Receipt) -> bool:
+        """Return whether a job is deleted. The key of a deleted message that is no job stays known."""
+        return self._keys.queue is not None and self._room._is_deleted(self._user, receipt.id)  # noqa: SLF001 - not public
+
+    def _forget_message(self, key: str, receipt: Receipt) -> None:
+        """Forget a key, unless a concurrent call has already sent it again."""
+        attempt = self._keys.attempts.get(key)
+        if attempt is not None and isinstance(attempt.outcome, Receipt) and attempt.outcome.id == receipt.id:
+            self.forget(key)
 
     def forget(self, key: str) -> None:
         """Free the memory of a key that will not be used again."""
         self._keys.attempts.pop(key, None)
+        if self._keys.jobs is not None:  # after a restore, a lost job must not pass for the original of a new one
+            self._keys.jobs.forget(self._user, key)
 
-    async def _find_stored(self, key: str, retention: int | None) -> Receipt | None:
-        """Like `find`, but forget a message that the bus has lost in a restore. `retention` is the room's age limit."""
+    async def find_stored(self, key: str) -> Receipt | None:
+        """Like `find`, but read the room to notice if the job was cancelled, or a restore has lost the message."""
         receipt = await self.find(key)
         attempt = self._keys.attempts.get(key)
         if receipt is None or attempt is None:
             return receipt
         messages = await self._wait_for_read(self._room.frame_messages(receipt))
         is_stored = any(message.id == receipt.id for message in messages)
-        has_expired = retention is not None and time.time() - attempt.sent_at > retention
-        if is_stored or has_expired or self._room._is_deleted(self._user, receipt.id):  # noqa: SLF001 - not public
+        max_age = self._room.retention.max_age
+        has_expired = max_age is not None and time.time() - attempt.sent_at > max_age
+        is_deleted = self._room._is_deleted(self._user, receipt.id)  # noqa: SLF001 - not public
+        if (is_stored or has_expired or is_deleted) and not self._is_cancelled(receipt):
             return receipt
-        if self._keys.attempts.get(key) is attempt:  # a concurrent call may already have sent the message again
-            self.forget(key)
+        self._forget_message(key, receipt)
         return None
 
     def _remember(
@@ -260,9 +332,14 @@ class IdempotentSender:
             return
         if not is_for_queue(message, self._keys.queue):
             return
+        if (jobs := self._keys.jobs) is not None:
+            jobs.add(message)
+            if jobs.find_original(key, KeyedJob.of(message), self._is_void):
+                return
         known = self._keys.attempts.get(key)
         sent_at = message.sent_at.timestamp()
-        if known is None or known.sent_at <= sent_at:
+        is_free = known is not None and isinstance(known.outcome, Receipt) and self._is_cancelled(known.outcome)
+        if known is None or is_free or known.sent_at <= sent_at:
             used_at = max(sent_at, known.used_at) if known else sent_at
             frame = frame_of(message)
             self._remember(key, Receipt(*message.position, frame.id), sent_at, used_at, frame.envelope.device)

@@ -48,6 +48,11 @@ class Deletions:
         frame, _, offset = message_id.partition("-")
         return self.hides_at(sender, frame, int(offset))
 
+    def find_sender(self, message_id: str) -> str | None:
+        """Return a sender whose message with this id is deleted, or None if there is none."""
+        senders = self._frames.keys() | {sender for sender, _ in self._offsets}
+        return next((sender for sender in senders if self.hides(sender, message_id)), None)
+
     def hides_at(self, sender: str, frame: str, offset: int) -> bool:
         """Return whether the message at `offset` in a frame of `sender` is deleted."""
         return frame in self._frames.get(sender, ()) or offset in self._offsets.get((sender, frame), ())

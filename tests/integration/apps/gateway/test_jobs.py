@@ -205,6 +205,15 @@ async def test_idempotency_keys_belong_to_one_token(app_bus, shop):
     assert len(ids) == 4
 
 
+async def test_a_cancelled_job_frees_its_key(shop, http):
+    key = {"Idempotency-Key": "order 17"}
+    cancelled = await submit(http, headers=key)
+    await shop.room.queue("mail").cancel(cancelled)
+    job_id = await submit(http, data="coffee", headers=key)
+    assert (await shop.room.queue("mail").job(job_id)).message.text == "coffee"
+    assert await submit(http, data="coffee", headers=key) == job_id
+
+
 async def test_a_retry_without_a_key_takes_over_a_job_in_doubt(shop, http, monkeypatch):
     send = IdempotentSender.send
     stored = []

@@ -20,7 +20,8 @@ from unibus import Client, Event, Message, RejectedFrame, Room
 from unibus._errors import FrameInvalidError
 from unibus.client._reading import reader
 from unibus.client._sending.batching import MAX_MESSAGE_BYTES
-from unibus.client._sending.idempotency import KEY_LIFETIME, RECENT_MESSAGES
+from unibus.client._sending.idempotency import RECENT_MESSAGES
+from unibus.client._sending.key_index import KEY_LIFETIME
 from unibus.client.messages import StartPosition
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import CursorInUseError, InvalidInputError, KeyStoreError, UnknownUserError

@@ -345,7 +345,9 @@ def test_retry_and_cancel_take_a_job_id(ada: CliUser, room: str) -> None:
         wait_for_summary(ada, room, "0 waiting, 0 running, 1 failed")
     assert ada.run_ok("queue", "retry", *queue, job_id) == "retrying 1 job\n"
     assert ada.run_ok("queue", "cancel", *queue, job_id) == "cancelled 1 job\n"
-    assert f"no unfinished job at {job_id}" in ada.run_error("queue", "cancel", *queue, job_id)
+    assert ada.run_ok("queue", "cancel", *queue, job_id) == "cancelled 1 job\n"
+    unknown = f"{job_id}9"
+    assert f"no unfinished job at {unknown}" in ada.run_error("queue", "cancel", *queue, unknown)
 
 
 def test_usage_errors(ada: CliUser, room: str) -> None:

@@ -33,6 +33,22 @@ def test_owner_hands_a_queue_over_to_another_user(alice: CliUser, bob: CliUser) 
     assert bob.run_ok("queue", "workers", "mail", "--queue", "send") == declared
 
 
+def test_ordered_queue_retries_in_place_and_parks_bad_data(alice: CliUser) -> None:
+    create_room(alice, "events")
+    apply = """read -r event; echo "$event" >> applied
+    case $event in flaky) test "$UNIBUS_JOB_ATTEMPT" = 7 ;; bad) exit 65 ;; esac"""
+    alice.run_ok("send", "events", stdin=b"flaky\nbad\n")
+
+    work = ("work", "events", "--queue", "billing", "--backoff", "0")
+    with in_background(alice, *work, "--ordered", "--", "sh", "-c", apply):
+        alice.run_ok("queue", "submit", "events", "--queue", "billing", "last")
+        assert "would break the order" in alice.run_error(*work, "--", "true")
+
+    assert (alice.home / "applied").read_text().split() == ["flaky"] * 7 + ["bad", "last"]
+    assert [job["state"] for job in alice.run_json("queue", "show", "events", "--queue", "billing")] == ["failed"]
+    assert "in order" not in alice.run_ok("queue", "workers", "events", "--queue", "billing", "--unordered")
+
+
 def test_failed_job_is_retried(alice: CliUser) -> None:
     create_room(alice, "builds")
     fail_once = "if [ -e tried ]; then echo built; else touch tried; exit 1; fi"

@@ -275,7 +275,8 @@ class IdempotentSender(_Wrapper[unibus.IdempotentSender]):
 class WorkOptions(TypedDict, total=False):
     """The options that `Queue.work` passes on to `unibus.queues.Queue.work`."""
 
-    attempts: int
+    ordered: bool
+    attempts: int | None
     backoff: float
     lease: float
     handler_timeout: float | None

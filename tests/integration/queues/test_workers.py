@@ -104,7 +104,7 @@ async def test_replacement_repeats_no_finished_job(open_as, handle, monkeypatch,
     earlier = alice if predecessor == "an owner's trial" else await open_as(handle)
     with monkeypatch.context() as patch:
         if not is_declared:
-            patch.setattr(declarations, "_plan_own_list", lambda _: None)
+            patch.setattr(declarations, "_plan_own_list", lambda *_, **__: None)
         async with working(earlier.queue("q"), Recorder()):
             await earlier.queue("q").submit("finished", timeout=TIMEOUT)
     if predecessor == "a removed user":
@@ -122,7 +122,7 @@ async def test_replacement_repeats_no_finished_job(open_as, handle, monkeypatch,
 async def test_worker_of_a_shared_queue_cannot_just_drop_its_list(open_as, handle, monkeypatch):
     room = await open_as(handle)
     with monkeypatch.context() as patch:
-        patch.setattr(declarations, "_plan_own_list", lambda _: None)
+        patch.setattr(declarations, "_plan_own_list", lambda *_, **__: None)
         await start_and_stop(room.queue("q", workers=[handle, "bob"]))
     assert "bob ran queue" in await refusal_of(room.queue("q"))
 

@@ -84,8 +84,10 @@ class Watchdogs:
             self._idle.pop().communicate()
 
 
-async def run_job(arguments: tuple[str, ...], watchdogs: Watchdogs, room: Room, message: JobMessage) -> bytes | None:
-    """Run the command with a message as its input, and return its output.
+async def run_job(
+    arguments: tuple[str, ...], watchdogs: Watchdogs, room: Room, message: JobMessage, *, final_status: int | None
+) -> bytes | None:
+    """Run the command with a message as its input, and return its output. After `final_status`, there is no retry.
 
     Raises:
         JobError: The attachment is gone, or the command could not be started, failed, or printed too much.
@@ -100,7 +102,7 @@ async def run_job(arguments: tuple[str, ...], watchdogs: Watchdogs, room: Room, 
         "UNIBUS_JOB_LOOKUP_ID": message.job_id,
     }
     if (attachment := message.attachment) is None:
-        return await _Command(message, watchdogs).run(arguments, environment)
+        return await _Command(message, watchdogs, final_status).run(arguments, environment)
     with TemporaryDirectory(prefix="unibus-job-", ignore_cleanup_errors=True) as directory:
         async with _remove_afterwards(directory):
             path = Path(directory, windows_file_name(attachment.name) if WINDOWS else attachment.name)
@@ -108,7 +110,9 @@ async def run_job(arguments: tuple[str, ...], watchdogs: Watchdogs, room: Room, 
                 await room.get_blob(attachment.id, path)
             except NotFoundError as error:
                 raise JobError(f"the attachment {attachment.name!r} was deleted or has expired", retry=False) from error
-            return await _Command(message, watchdogs).run(arguments, environment | {"UNIBUS_JOB_FILE": str(path)})
+            return await _Command(message, watchdogs, final_status).run(
+                arguments, environment | {"UNIBUS_JOB_FILE": str(path)}
+            )
 
 
 class _Command(asyncio.SubprocessProtocol):
@@ -117,8 +121,9 @@ class _Command(asyncio.SubprocessProtocol):
     Unlike `asyncio.subprocess.Process`, a run can end while a background process still holds the command's pipes.
     """
 
-    def __init__(self, message: JobMessage, watchdogs: Watchdogs) -> None:
+    def __init__(self, message: JobMessage, watchdogs: Watchdogs, final_status: int | None) -> None:
         self._message = message
+        self._final_status = final_status
         self._watchdogs = watchdogs
         self._output = bytearray()
         self._partial_line = b""
@@ -188,7 +193,9 @@ class _Command(asyncio.SubprocessProtocol):
                 raise
         if status := process.get_returncode():
             cause = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
-            raise JobError(f"{cause}: {self._last_error}" if self._last_error else cause)
+            raise JobError(
+                f"{cause}: {self._last_error}" if self._last_error else cause, retry=status != self._final_status
+            )
         newline = "\r\n" if WINDOWS and output.endswith(b"\r\n") else "\n"
         with suppress(UnicodeDecodeError):  # binary output stays as it is
             output = output.decode().removesuffix(newline).encode()

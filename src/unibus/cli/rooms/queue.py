@@ -461,8 +461,11 @@ def purge(cli: CliContext, room: str, *, queue: str, workers: tuple[str, ...], f
 @click.argument("handles", nargs=-1, metavar="[HANDLE]...")
 @_queue_option
 @click.option("--forget", multiple=True, metavar="HANDLE", help="Distrust a former worker, whose jobs may run again.")
+@click.option("--ordered/--unordered", default=None, help="Whether all workers must have --ordered.")
 @pass_cli
-def declare_workers(cli: CliContext, room: str, handles: tuple[str, ...], queue: str, forget: tuple[str, ...]) -> None:
+def declare_workers(
+    cli: CliContext, room: str, handles: tuple[str, ...], *, queue: str, forget: tuple[str, ...], ordered: bool | None
+) -> None:
     """Declare which users run a queue, or show them.
 
     After a room owner has declared the workers, no command needs --worker. A worker can change the list too, but then
@@ -474,8 +477,8 @@ def declare_workers(cli: CliContext, room: str, handles: tuple[str, ...], queue:
 
     async def declare(target: Room) -> DeclaredWorkers | None:
         group = target.queue(queue)
-        if handles or forget:
-            await group.set_workers(*handles, forget=forget)
+        if handles or forget or ordered is not None:
+            await group.set_workers(*handles, forget=forget, ordered=ordered)
         return find_declaration(group)
 
     if (found := cli.run_in_room(room, declare)) is None:
@@ -483,11 +486,13 @@ def declare_workers(cli: CliContext, room: str, handles: tuple[str, ...], queue:
     signer, listed, is_trusted = found
     workers = sorted(listed.workers)
     former = sorted(listed.former)
-    summary = f"queue {queue} is run by {', '.join(workers)}, as {signer} has declared"
+    summary = (
+        f"queue {queue} is run{' in order' if listed.ordered else ''} by {', '.join(workers)}, as {signer} has declared"
+    )
     if former:
         summary += f"; the results of {', '.join(former)} still count, unless you pass --forget"
     result = {"room": room, "queue": queue, "workers": workers, "former": former, "declared_by": signer}
-    cli.print_result(result | {"trusted": is_trusted}, summary)
+    cli.print_result(result | {"ordered": listed.ordered, "trusted": is_trusted}, summary)
     options = " ".join(f"--worker {handle}" for handle in sorted(listed.trusted))
     if not is_trusted:
         print_note(f"until a room owner declares this list, your commands need {options}")

@@ -17,6 +17,8 @@ from unibus.cli.text_arguments import TextCommand
 from unibus.errors import InvalidInputError
 lazy from unibus.client.worker_process import work_until_signal
 
+INVALID_DATA_STATUS = 65  # EX_DATAERR of sysexits.h
+
 
 @click.command(
     "work",
@@ -31,7 +33,10 @@ lazy from unibus.client.worker_process import work_until_signal
 @click.argument("arguments", nargs=-1, required=True, metavar="-- COMMAND...")
 @queue_options
 @click.option("--concurrency", type=click.IntRange(1, 1000), default=1, show_default=True, help="Jobs to run at once.")
-@click.option("--attempts", type=click.IntRange(min=1), default=5, show_default=True, help="Attempts per job.")
+@click.option("--ordered", is_flag=True, help="Start a job only when all earlier jobs have ended, on any worker.")
+@click.option(
+    "--attempts", type=click.IntRange(min=1), help="Attempts per job. Defaults to 5, or no limit with --ordered."
+)
 @click.option(
     "--backoff",
     type=click.FloatRange(0, 86_400),
@@ -79,7 +84,8 @@ def command(
     queue: str,
     workers: tuple[str, ...],
     concurrency: int,
-    attempts: int,
+    ordered: bool,
+    attempts: int | None,
     backoff: float,
     lease: float,
     timeout: float | None,
@@ -94,6 +100,8 @@ def command(
 
     COMMAND gets the message on standard input, and UNIBUS_JOB_ID and UNIBUS_JOB_SENDER in its environment. Its output,
     if any, is sent as the reply. If its exit status is not 0, the job is retried. A job can run more than once.
+
+    With --ordered, a retry holds up all later jobs. After exit status 65, the job is marked as failed instead.
 
     UNIBUS_JOB_ATTEMPT is the attempt's number, and UNIBUS_JOB_LOOKUP_ID the id for `unibus queue show`. To report
     progress, COMMAND writes a line such as "unibus-progress: 40 of 120" to standard error.
@@ -111,11 +119,12 @@ def command(
         partial(cli.connect, bot=True),
         room,
         queue,
-        partial(run_job, arguments, watchdogs),
+        partial(run_job, arguments, watchdogs, final_status=INVALID_DATA_STATUS if ordered else None),
         workers=workers,
         shutdown_timeout=shutdown_timeout,
         note=print_note,
         concurrency=concurrency,
+        ordered=ordered,
         attempts=attempts,
         backoff=backoff,
         lease=lease,

@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Mapping, Set
 from contextlib import aclosing
 from datetime import datetime
-from functools import partial
 from itertools import combinations
 
 from unibus._errors import HeadConflictError
@@ -17,23 +16,25 @@ from unibus.model.bodies import LogNote
 from unibus.model.room.queues import WorkerList, workers_note
 
 
-async def open_as_worker(queue: QueueLog, since: Bookmark | datetime | None, *, refuse_old_jobs: bool) -> QueueState:
+async def open_as_worker(
+    queue: QueueLog, since: Bookmark | datetime | None, *, refuse_old_jobs: bool, ordered: bool
+) -> QueueState:
     """Return the state for a worker, after declaring its list if necessary. Raise if the worker must not run."""
+
+    async def declare_and_check() -> None:
+        await _add_own_list(queue, ordered=ordered)
+        check_may_work(queue, ordered=ordered)
+
+    async def admit(checkpoint: Snapshot | None) -> None:
+        if queue.explicit_workers is None and queue.trust.binding is None:
+            _check_undeclared(queue, checkpoint)
+        if checkpoint is None and refuse_old_jobs:
+            await queue.check_first_job()
+        await declare_and_check()  # another user may have declared at the same moment
+
     if queue.declarations:  # refuse before reading any message, because systemd repeats a refused start
-        await _add_own_list(queue)
-        check_may_work(queue)
-    return await queue.open(since, partial(_admit, queue, refuse_old_jobs=refuse_old_jobs))
-
-
-async def _admit(queue: QueueLog, checkpoint: Snapshot | None, *, refuse_old_jobs: bool) -> None:
-    check_may_work(queue)
-    if queue.explicit_workers is None and queue.trust.binding is None:
-        _check_undeclared(queue, checkpoint)
-    if checkpoint is None and refuse_old_jobs:
-        await queue.check_first_job()
-    if not queue.declarations:
-        await _add_own_list(queue)
-        check_may_work(queue)  # another user may have declared at the same moment
+        await declare_and_check()
+    return await queue.open(since, admit)
 
 
 def _check_undeclared(queue: QueueLog, checkpoint: Snapshot | None) -> None:
@@ -54,8 +55,25 @@ def _check_undeclared(queue: QueueLog, checkpoint: Snapshot | None) -> None:
     raise InvalidInputError(f"{_join(others)} ran queue {queue.name!r}, so jobs would run twice: {remedy}")
 
 
-def check_may_work(queue: QueueLog) -> None:
-    """Raise `InvalidInputError` if a declaration keeps this user's workers from running."""
+def check_may_work(queue: QueueLog, *, ordered: bool) -> None:
+    """Raise `InvalidInputError` if the queue's declaration keeps a worker from running."""
+    _check_is_declared(queue)
+    if ordered == queue.trust.is_ordered:
+        return
+    command = f"unibus queue workers {queue.session.log.id} --queue {queue.name}"
+    if ordered:
+        handles = "" if queue.trust.binding else f" {queue.handle}"
+        raise InvalidInputError(
+            f"queue {queue.name!r} is not declared as ordered, so other workers could break the order: "
+            f"omit --ordered (in Python, ordered=), or have a room owner run `{command} --ordered{handles}`"
+        )
+    raise InvalidInputError(
+        f"queue {queue.name!r} is ordered, and this worker would break the order: "
+        f"pass --ordered (in Python, ordered=True), or give up the order with `{command} --unordered`"
+    )
+
+
+def _check_is_declared(queue: QueueLog) -> None:
     binding = queue.trust.binding
     if binding is None or queue.may_work:
         return
@@ -82,15 +100,15 @@ def _join(handles: Set[str]) -> str:
     return " and ".join(sorted(handles))
 
 
-async def _add_own_list(queue: QueueLog) -> None:
-    """Declare a starting worker's list, if the list is the queue's first, or only adds users."""
-    if _plan_own_list(queue) is None:
+async def _add_own_list(queue: QueueLog, *, ordered: bool) -> None:
+    """Declare a starting worker's list, if the list is the queue's first, or only adds users or the order."""
+    if _plan_own_list(queue, ordered=ordered) is None:
         return
-    if queue.declarations:
+    if queue.declarations and len(queue.workers) > 1:
         _check_one_history(queue, queue.workers, await _read_lists(queue))
 
     def build() -> LogNote | None:
-        listed = _plan_own_list(queue)
+        listed = _plan_own_list(queue, ordered=ordered)
         return listed and workers_note(queue.digest, listed)
 
     try:
@@ -99,20 +117,22 @@ async def _add_own_list(queue: QueueLog) -> None:
         log.warning("cannot declare the workers of queue %s yet: %s", queue.name, error.message)
 
 
-def _plan_own_list(queue: QueueLog) -> WorkerList | None:
+def _plan_own_list(queue: QueueLog, *, ordered: bool) -> WorkerList | None:
     workers = frozenset(queue.workers)
     # Each machine of a fleet has a queue with its own name, and their notes would compete for the log's head.
-    if queue.ignores_declarations or workers == {queue.name}:
+    if queue.ignores_declarations or (workers == {queue.name} and not ordered):
         return None
-    if not queue.declarations:
-        return WorkerList(workers)
-    last = queue.declarations[-1].listed
-    added = workers - last.trusted
-    # An old unit that is restarted must not bring back a user whom a later declaration has dropped.
-    is_new = added and not any(added & declaration.listed.trusted for declaration in queue.declarations)
-    if is_new and last.trusted <= workers and _may_declare(queue):
-        return last._replace(workers=last.workers | added)
-    return None
+    earlier = [declaration.listed for declaration in queue.declarations]
+    if not earlier:
+        return WorkerList(workers, ordered=ordered)
+    last = earlier[-1]
+    if not (last.trusted <= workers and _may_declare(queue)):
+        return None
+    # An old unit that is restarted must not bring back what a later declaration has dropped.
+    added = workers.difference(*(listed.trusted for listed in earlier))
+    adds_order = ordered and not any(listed.ordered for listed in earlier)
+    planned = WorkerList(last.workers | added, last.former, last.ordered or adds_order)
+    return planned if planned != last and queue.handle in planned.workers else None
 
 
 def _may_declare(queue: QueueLog) -> bool:
@@ -122,9 +142,16 @@ def _may_declare(queue: QueueLog) -> bool:
     )
 
 
-async def declare_workers(queue: QueueLog, workers: Set[str], forget: Set[str]) -> None:
-    """Make `workers` the queue's workers. The users who ran the queue before stay trusted, except those in `forget`."""
+async def declare_workers(queue: QueueLog, workers: Set[str], forget: Set[str], *, ordered: bool | None) -> None:
+    """Change a queue's declaration. Its earlier workers stay trusted, except those in `forget`.
+
+    Without `workers`, or if `ordered` is None, that part of the declaration stays as it is.
+    """
     await queue.session.log.catch_up()
+    if not workers and (binding := queue.trust.binding):
+        if not binding.listed.trusted <= queue.workers:  # an owner's signature would make everyone trust that list
+            raise InvalidInputError(f"name the workers of queue {queue.name!r}: you do not trust the declared list")
+        workers = binding.listed.workers - forget
     _check_handles(queue, workers, forget)
     lists = await _read_lists(queue)
 
@@ -133,7 +160,8 @@ async def declare_workers(queue: QueueLog, workers: Set[str], forget: Set[str]) 
             raise ForbiddenError(f"only a worker or a room owner can change the workers of queue {queue.name!r}")
         last = queue.declarations[-1] if queue.declarations else None
         earlier = last.listed.trusted if last else frozenset(lists)
-        listed = WorkerList(frozenset(workers), earlier - workers - forget)
+        is_ordered = bool(last and last.listed.ordered) if ordered is None else ordered
+        listed = WorkerList(frozenset(workers), earlier - workers - forget, is_ordered)
         _check_one_history(queue, listed.trusted, lists)
         if len(listed.trusted) > 1 and queue.session.log.state.history == "since-join":
             raise InvalidInputError(

@@ -105,12 +105,18 @@ class QueueFollower:
                     if backlog.through >= state.last_job and not backlog.is_full and self._queue.is_job(message):
                         backlog.add(message)
                     if isinstance(event := self._queue.apply(state, message), Cancel):
-                        self._listener.interrupt(event.job, message)
+                        self._cancel(event.job, message)
                     elif isinstance(event, Update):
                         self.claim_order.record(event)
                     self.delayed.follow(message)
                     self.repeats.follow(message)
                 self._listener.reconcile()
+
+    def _cancel(self, key: str, request: Message) -> None:
+        job = self.state.active.get(key)
+        if job and self._queue.session.log.state.deletions.hides(job.sender, key):
+            self.state.end_delay(key, time.monotonic())  # in an ordered queue, the job holds up all others
+        self._listener.interrupt(key, request)
 
     def _check_lag(self, message: Message) -> None:
         """Distrust the jobs that were read late, because retention may have removed the events that finished them."""

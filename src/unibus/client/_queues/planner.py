@@ -1,6 +1,6 @@
 """Decides which jobs a worker claims or releases next. No I/O or clocks."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -23,6 +23,7 @@ class Need(NamedTuple):
         clock: The time up to which delayed jobs are due, in Unix milliseconds.
         has_results: Whether it has results to report.
         must_renew: Whether its next event must renew its leases.
+        done: The jobs that its next update reports as done. A failure does not count: it is void after a lost lease.
     """
 
     slots: int
@@ -30,6 +31,7 @@ class Need(NamedTuple):
     clock: int
     has_results: bool
     must_renew: bool
+    done: Container[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,18 +54,25 @@ class ClaimPlanner:
         worker: The worker's id.
         check: Decides whether a job is run.
         check_sender: Returns why no job from a message's device is run, or None.
+        ordered: Whether the worker takes an ordinary job only when all earlier ones have ended.
 
     Attributes:
         takeovers: The jobs that were last claimed because another worker's lease had expired.
     """
 
     def __init__(
-        self, worker: str, check: Callable[[Message], Verdict], check_sender: Callable[[Message], str | None]
+        self,
+        worker: str,
+        check: Callable[[Message], Verdict],
+        check_sender: Callable[[Message], str | None],
+        *,
+        ordered: bool = False,
     ) -> None:
         self.takeovers: set[str] = set()
         self._worker = worker
         self._check = check
         self._check_sender = check_sender
+        self._ordered = ordered
         self._has_served_delayed = False
 
     def plan(self, state: QueueState, backlog: Backlog, schedule: Schedule, need: Need) -> Claim | Release:
@@ -79,7 +88,10 @@ class ClaimPlanner:
         return plan
 
     def _plan_ordinary(self, state: QueueState, backlog: Backlog, need: Need) -> Claim:
-        reclaim, waiting = state.choose_candidates(self._worker, need.slots, backlog, need.now)
+        if self._ordered and need.slots:
+            reclaim, waiting = state.choose_next(self._worker, backlog, need.now, need.done)
+        else:
+            reclaim, waiting = state.choose_candidates(self._worker, need.slots, backlog, need.now)
         claim, refused = backlog.screen(min(need.slots, len(waiting)), len(waiting), self._check)
         reject = tuple(
             Failure(id=job.id, sender=job.sender_id, attempts=0, error=verdict.reason)

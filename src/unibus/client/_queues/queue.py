@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from math import inf
 from typing import NamedTuple, Protocol, Unpack
 
 from unibus._util.iterators import fail_after_cancel
@@ -48,6 +49,7 @@ from unibus.model.alerts import ALERT_HEADERS
 from unibus.model.names import HANDLE
 from unibus.model.room.queues import WorkerList
 
+DEFAULT_ATTEMPTS = 5
 MIN_LEASE = 1.0  # seconds
 _Handler = Callable[[JobMessage], Awaitable[Payload | None]]
 
@@ -96,7 +98,8 @@ class Queue:
         handler: _Handler,
         *,
         concurrency: int = 1,
-        attempts: int = 5,
+        ordered: bool = False,
+        attempts: int | None = None,
         backoff: float = 1.0,
         lease: float = 30.0,
         handler_timeout: float | None = None,
@@ -116,7 +119,10 @@ class Queue:
                 does not count as an attempt. The handler runs in a task of its own, which is cancelled if the lease is
                 lost, or by `cancel`.
             concurrency: How many jobs this worker runs at once.
-            attempts: How often a job is tried before it is marked as failed. An expired lease counts too.
+            ordered: Start a job only when every earlier job is done or marked as failed. Further workers stand by, and
+                a worker without this option refuses to run. Delayed jobs are outside the order.
+            attempts: How often a job is tried before it is marked as failed. An expired lease counts too. The default
+                is 5, but an `ordered` queue keeps trying.
             backoff: Seconds before the second attempt. The delay then doubles, up to five minutes.
             lease: Seconds without a renewal until another worker takes a job over. The lease is renewed in the
                 background, so a job may take longer, but the handler must not block the event loop for this long.
@@ -140,10 +146,10 @@ class Queue:
         """
         if is_child_importing_main():
             return
-        limits = Limits(concurrency, attempts, backoff, lease)
+        limits = _build_limits(concurrency, attempts, backoff, lease, ordered=ordered)
         allowed = AllowList(allow)
         start = parse_start("start" if since is None else since)
-        _check_limits(limits, handler_timeout=handler_timeout, max_age=max_age)
+        _check_durations(handler_timeout=handler_timeout, max_age=max_age)
         allowed.check_handles(self._context.directory)
         self._log.allowed = allowed
         self._check_workers()
@@ -172,7 +178,7 @@ class Queue:
             return await call_handler(partial(handler, message), handler_timeout)
 
         await self._log.session.sealer.require_writable()
-        open_queue = partial(open_as_worker, self._log, start, refuse_old_jobs=since is None)
+        open_queue = partial(open_as_worker, self._log, start, refuse_old_jobs=since is None, ordered=limits.ordered)
         state = await open_queue()
         on_ready()
         steps = JobSteps(check_job, check_sender, run_job, self._reply)
@@ -324,7 +330,7 @@ class Queue:
         if self._handle not in self._log.workers:
             raise InvalidInputError(f"the workers of queue {self.name!r} must include this user: add {self._handle}")
 
-    async def set_workers(self, *handles: str, forget: Sequence[str] = ()) -> None:
+    async def set_workers(self, *handles: str, forget: Sequence[str] = (), ordered: bool | None = None) -> None:
         """Declare which users run the queue. After a room owner has done so, nobody needs to pass `workers`.
 
             await room.queue("mail").set_workers("ann", "ben")
@@ -333,14 +339,16 @@ class Queue:
         again. This call reads the whole room.
 
         Args:
-            *handles: The users who may run workers.
+            *handles: The users who may run workers. By default, the declared users stay.
             forget: Former workers to distrust. Jobs that they have finished may run again.
+            ordered: Whether all workers must have `ordered`. By default, the queue stays as it is.
 
         Raises:
             ForbiddenError: This identity is neither a worker nor a room owner, and a worker can still write.
             InvalidInputError: A user cannot write in the room, or two users have run the queue separately.
         """
-        await declare_workers(self._log, set(handles), {forget} if isinstance(forget, str) else set(forget))
+        forgotten = {forget} if isinstance(forget, str) else set(forget)
+        await declare_workers(self._log, set(handles), forgotten, ordered=ordered)
 
     @fail_after_cancel
     def requests(self) -> AsyncGenerator[Request]:
@@ -570,12 +578,25 @@ def check_queue_name(name: str) -> str:
     return name
 
 
-def _check_limits(limits: Limits, **durations: float | None) -> None:
+def _build_limits(concurrency: int, attempts: int | None, backoff: float, lease: float, *, ordered: bool) -> Limits:
     """Raise `InvalidInputError` if an argument of `Queue.work` is out of range."""
-    ranges = (1, MAX_ACTIVE), (1, 1_000_000), (0, MAX_WAIT), (MIN_LEASE, MAX_WAIT)
-    for name, value, (low, high) in zip(limits._fields, limits, ranges, strict=True):
-        if not low <= value <= high:
+    limits = Limits(concurrency, DEFAULT_ATTEMPTS if attempts is None else attempts, backoff, lease, bool(ordered))
+    ranges = {
+        "concurrency": (1, MAX_ACTIVE),
+        "attempts": (1, 1_000_000),
+        "backoff": (0, MAX_WAIT),
+        "lease": (MIN_LEASE, MAX_WAIT),
+    }
+    for name, (low, high) in ranges.items():
+        if not low <= (value := getattr(limits, name)) <= high:
             raise InvalidInputError(f"{name} must be between {low:g} and {high:,.0f}, got {value}")
+    if ordered and concurrency > 1:
+        raise InvalidInputError("an ordered queue runs one job at a time: omit the concurrency")
+    # With a limit, an outage of the handler's database would fail one healthy job after another.
+    return limits._replace(attempts=inf) if ordered and attempts is None else limits
+
+
+def _check_durations(**durations: float | None) -> None:
     for name, seconds in durations.items():
         if seconds is not None and not seconds > 0:
             raise InvalidInputError(f"{name} must be positive, got {seconds}")

@@ -10,7 +10,7 @@ ones. They have limits of their own, so a worker that knows no delayed jobs stil
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import replace
 from itertools import chain, islice
 
@@ -160,12 +160,20 @@ class QueueState:
         """Return whether a job's worker has not renewed its lease in time. This is for display, not for takeovers."""
         return bool(job.worker and job.wait) and self._assigned_at.get(job.id, unix_time) + job.wait < unix_time
 
-    def next_due(self, worker: str, clock: int = 0) -> float | None:
+    def find_head(self, done: Container[str] = ()) -> ClaimedJob | None:
+        """Return the job that an ordered queue must end next: one that is held, or else the earliest active one."""
+        jobs = (job for job in self.active.values() if not job.due and job.id not in done)
+        return min(jobs, key=lambda job: (not job.worker, job.place), default=None)
+
+    def next_due(self, worker: str, clock: int = 0, *, ordered: bool = False) -> float | None:
         """Return when the next half of another worker's lease, or the next retry delay, ends.
 
         Delayed jobs count only if they are due at `clock`, in Unix milliseconds.
         """
         jobs = (job for job in self.active.values() if job.worker != worker and job.due <= clock)
+        if ordered:  # a job behind the head can be overdue, and would wake the worker without end
+            head = self.find_head()
+            jobs = (job for job in jobs if job.due or job is head)
         return min((self._due_at[job.id] for job in jobs), default=None)
 
     def needs_round_trip(self, worker: str, now: float) -> bool:
@@ -191,6 +199,11 @@ class QueueState:
                 remaining = max(0.0, job.failed_at / 1000 + job.wait - unix_time)
                 self._due_at[job.id] = min(self._due_at[job.id], now + remaining)
 
+    def end_delay(self, job_id: str, now: float) -> None:
+        """Let this worker claim an active job without waiting for its retry delay. A lease is not affected."""
+        if not self.active[job_id].worker:
+            self._due_at[job_id] = now
+
     def date_failures(self, job_ids: Iterable[str], sent_at: int) -> None:
         """Note that these jobs failed by the Unix milliseconds `sent_at`, unless their time is already known."""
         for job in map(self.active.get, job_ids):
@@ -205,6 +218,17 @@ class QueueState:
         reclaim = islice((job for job in self._list_free(worker, now) if not job.due), limit)
         has_space = len(self.active) - self._count_delayed_active() < MAX_ACTIVE
         return tuple((job.id, job.revision) for job in reclaim), tuple(islice(waiting, limit if has_space else 0))
+
+    def choose_next(
+        self, worker: str, waiting: Iterable[JobRef], now: float, done: Container[str]
+    ) -> tuple[tuple[tuple[str, int], ...], tuple[JobRef, ...]]:
+        """Like `choose_candidates`, for an ordered queue. The same update reports the jobs in `done` as done.
+
+        The update names one job and no spare ones, so it wins nothing if another worker is first.
+        """
+        if (head := self.find_head(done)) is None:
+            return (), tuple(islice(waiting, 1))
+        return tuple((job.id, job.revision) for job in self._list_free(worker, now) if job is head), ()
 
     def choose_released(self, worker: str, count: int, now: float, clock: int) -> tuple[tuple[str, int], ...]:
         """Return `Update.reclaim` for `count` delayed jobs that are due at `clock`, in Unix milliseconds."""
@@ -422,7 +446,7 @@ def may_retry(job: ClaimedJob, only_from: str | None) -> bool:
     return only_from is None or (only_from == job.sender and job.attempts > 0)
 
 
-def retry_delay(attempts: int, max_attempts: int, backoff: float) -> float | None:
+def retry_delay(attempts: int, max_attempts: float, backoff: float) -> float | None:
     """Return the seconds to wait after this many failed attempts, or None if the job has failed for good."""
     if attempts >= max_attempts:
         return None

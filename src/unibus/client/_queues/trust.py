@@ -18,6 +18,10 @@ class Trust(NamedTuple):
     workers: Set[str]
     binding: Declaration | None
 
+    @property
+    def is_ordered(self) -> bool:
+        return self.binding is not None and self.binding.listed.ordered
+
     def permits_work(self, handle: str) -> bool:
         """Return whether the user is a declared worker, and sees the claims of all the others."""
         if self.binding is None:

@@ -55,12 +55,13 @@ _RESEND_DELAY = 1.0  # seconds
 
 
 class Limits(NamedTuple):
-    """The arguments of `Queue.work` with the same names."""
+    """The arguments of `Queue.work` with the same names. `attempts` can be infinite."""
 
     concurrency: int
-    attempts: int
+    attempts: float
     backoff: float
     lease: float
+    ordered: bool = False
 
 
 class JobSteps(NamedTuple):
@@ -137,7 +138,7 @@ class Worker:
         self._limits = limits
         self._stop = stop
         self._follower = QueueFollower(queue, state, reopen, self)
-        self._planner = ClaimPlanner(self._id, self._check, steps.check_sender)
+        self._planner = ClaimPlanner(self._id, self._check, steps.check_sender, ordered=limits.ordered)
         self._runs: dict[str, _JobRun] = {}
         self._stuck_threads: set[asyncio.Future[Any]] = set()  # blocking handlers whose attempt has ended
         self._error: BaseException | None = None
@@ -179,18 +180,22 @@ class Worker:
                     await self._queue.send(self._build_update(leave=True), self._follower.precondition)
 
     @property
+    def _may_work(self) -> bool:
+        return self._queue.may_work and self._queue.trust.is_ordered == self._limits.ordered
+
+    @property
     def _is_stopping(self) -> bool:
-        return self._stop.is_set() or not self._queue.may_work
+        return self._stop.is_set() or not self._may_work
 
     async def _watch_stop(self) -> None:
         """Return once the last job has ended after `stop`. Raise then if a declaration has stopped this worker."""
         while True:
-            await wait_first(self._stop.wait(), self._queue.wait_until(lambda: not self._queue.may_work))
+            await wait_first(self._stop.wait(), self._queue.wait_until(lambda: not self._may_work))
             while self._is_stopping and any(run.task or run.result for run in self._runs.values()):
                 await self._wait_for_change(inf)
             if self._stop.is_set():
                 return
-            check_may_work(self._queue)  # a further declaration can let the worker continue
+            check_may_work(self._queue, ordered=self._limits.ordered)  # a new declaration may permit it
 
     def wake(self) -> None:
         """Look for something to send."""
@@ -326,7 +331,7 @@ class Worker:
     async def _attempt(self, run: _JobRun, job: ClaimedJob, message: Message, label: str) -> _Done | Failure:
         sender = message.sender_id
         limits = self._limits
-        if job.attempts > limits.attempts or job.stops >= MAX_STOPS:
+        if job.attempts > limits.attempts or (job.stops >= MAX_STOPS and not limits.ordered):
             return failures.give_up(job, label, sender, is_takeover=job.id in self._planner.takeovers)
         verdict = self._check(message)  # the verdict may have changed since the claim
         if isinstance(verdict, Refuse):
@@ -408,7 +413,7 @@ class Worker:
         if (turn_at := self._follower.claim_order.turn_at) is not None:
             return turn_at
         delayed = self._follower.delayed
-        due_at = self._state.next_due(self._id, delayed.clock.now)
+        due_at = self._state.next_due(self._id, delayed.clock.now, ordered=self._limits.ordered)
         return min(inf if due_at is None else due_at, delayed.find_wake_time())
 
     async def _wait_for_change(self, deadline: float) -> None:
@@ -484,7 +489,8 @@ class Worker:
         delayed = self._follower.delayed
         count = self._count_free()
         has_results = any(run.result for run in self._runs.values())
-        need = Need(count, now, delayed.tick(), has_results, must_renew=bool(renew))
+        done = {key for key, run in self._runs.items() if isinstance(run.result, _Done)}
+        need = Need(count, now, delayed.tick(), has_results, must_renew=bool(renew), done=done)
         plan = self._planner.plan(state, self._follower.backlog, delayed.schedule, need)
         if not self._take_turn(plan, now, is_sent_anyway=bool(renew or has_results)):
             if not (renew or has_results):

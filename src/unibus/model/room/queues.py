@@ -12,10 +12,14 @@ _NAME = "queue-workers"
 
 
 class WorkerList(NamedTuple):
-    """Handles. The events of `workers` and `former` count, but only `workers` may take jobs."""
+    """Handles. The events of `workers` and `former` count, but only `workers` may take jobs.
+
+    If `ordered` is set, every worker must keep the jobs' order.
+    """
 
     workers: frozenset[str]
     former: frozenset[str] = frozenset()
+    ordered: bool = False
 
     @property
     def trusted(self) -> frozenset[str]:
@@ -38,7 +42,8 @@ def queue_digest(room_id: str, queue: str) -> str:
 
 def workers_note(digest: str, listed: WorkerList) -> LogNote:
     """Build the note for the queue with this digest. Raise `InvalidInputError` if the list does not fit."""
-    data = b64u(dump_json({"queue": digest, "workers": sorted(listed.workers), "former": sorted(listed.former)}))
+    handles = {"workers": sorted(listed.workers), "former": sorted(listed.former)}
+    data = b64u(dump_json({"queue": digest, **handles, "ordered": listed.ordered}))
     if len(data) > MAX_NOTE_LENGTH:
         raise InvalidInputError(f"{len(listed.trusted)} users are too many for one queue: let machines share a user")
     return LogNote(name=_NAME, data=data)
@@ -51,7 +56,7 @@ def read_workers_note(note: LogNote) -> tuple[str, WorkerList] | None:
     except InvalidInputError:
         return None
     match content:
-        case {"queue": str(digest), "workers": list(workers), "former": list(former)} if workers:
+        case {"queue": str(digest), "workers": list(workers), "former": list(former), **rest} if workers:
             if all(isinstance(handle, str) and HANDLE.fullmatch(handle) for handle in workers + former):
-                return digest, WorkerList(frozenset(workers), frozenset(former))
+                return digest, WorkerList(frozenset(workers), frozenset(former), rest.get("ordered") is True)
     return None

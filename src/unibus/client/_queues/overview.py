@@ -275,6 +275,8 @@ class QueueOverview:
     def _prune(self) -> None:
         end: Place = self._bookmark.position if self._bookmark else START
         cursors = {group: end for group in self._jobs.groups if not self._is_followed(group)}
+        if not self._rows and not self._queues:
+            cursors[EVERY_QUEUE] = START  # the first worker will run these messages
         for key, row in self._rows.items():
             row.forget_finished()
             for group in (key.queue, EVERY_QUEUE, REPLIES):
@@ -358,6 +360,18 @@ class QueueOverview:
             else:
                 omitted.update(filter(self._log.may_write, map(self._context.directory.handle_of, senders)))
         return sorted(summaries, key=lambda summary: (summary.queue, summary.workers)), omitted
+
+    def summarize_messages(self) -> QueueSummary | None:
+        """Return the plain messages that wait for the room's first worker, as a queue with the name `EVERY_QUEUE`.
+
+        The result is None if no message waits, or once any queue has had a worker, whose row then counts them.
+        """
+        jobs = self._jobs.list_after(EVERY_QUEUE, START)
+        if self._rows or not jobs:
+            return None
+        senders = {job.sender_id for job in jobs}
+        authors = set(map(self._context.directory.handle_of, senders))
+        return QueueSummary(EVERY_QUEUE, (), [jobs], oldest_at=jobs[0].stored_at, authors=authors)
 
     def _summarize_row(self, key: RowKey, *, is_abandoned: bool = False) -> QueueSummary:
         row = self._rows[key]

@@ -13,6 +13,8 @@ from tests.support.polling import eventually
 from tests.support.two_faults import MESSAGES, crash_and_lose_n3, create_bus, read_history, remove_node, replace_node
 from unibus.errors import ConstraintError, NotFoundError
 from unibus.server.broker.scrub.serving import MAX_WAIT_SECONDS
+from unibus.server.data_dir import REPLICA_FILE
+from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -97,7 +99,8 @@ async def wait_until_gone(cluster, old, members):
     assert "this node was removed from its cluster" in old.running.stderr
 
     def is_gone(health):
-        return health["cluster"]["size"] == len(health["cluster"]["nodes"]) == len(members)
+        votes = [node["voter"] for node in health["cluster"]["nodes"]]
+        return health["cluster"]["size"] == len(members) and votes == [True] * len(members)
 
     await cluster.wait_for(is_gone, members)
 
@@ -105,6 +108,8 @@ async def wait_until_gone(cluster, old, members):
 async def test_removed_machine_that_returns_leaves_by_itself(cluster):
     old = cluster["n3"]
     await old.kill()
+    for suffix in ("", *SIDECAR_SUFFIXES):  # a power cut in the node's first minute leaves the replica empty
+        (old.data_dir / (REPLICA_FILE + suffix)).unlink(missing_ok=True)
     await remove_node(cluster, "n3")
     for _ in range(2):  # the second time, it does not even join
         await old.spawn()

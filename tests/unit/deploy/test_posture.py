@@ -236,3 +236,17 @@ def test_voter_without_a_heartbeat_counts_as_lost(names: str, dead: str, voters:
     health["cluster"]["size"] = voters
     actual = Health.model_validate(health).availability_problem
     assert actual is None if problem is None else problem in str(actual)
+
+
+@pytest.mark.parametrize(
+    ("voters", "problem"), [(3, None), (4, "the cluster has 4 voters but 3 nodes")], ids=["ignored", "votes"]
+)
+def test_heartbeat_of_a_removed_node_adds_no_margin(voters: int, problem: str | None) -> None:
+    report = replicated_node("a", dict.fromkeys("abcd", True), "")
+    assert report.health is not None
+    health = report.health.model_dump()
+    health["cluster"]["size"] = voters
+    for node in health["cluster"]["nodes"]:
+        node["voter"] = node["name"] != "d"
+    actual = Health.model_validate(health).availability_problem
+    assert actual is None if problem is None else problem in str(actual)

@@ -106,6 +106,9 @@ class NodeStatus(Response):
         default=None, description="The node is ready for clients, as its `/readyz` says. Null if unknown."
     )
     history_served: bool | None = Field(default=None, description="The node serves old messages. Null if unknown.")
+    voter: bool | None = Field(
+        default=None, description="The node is one of nats-server's voters, and was not removed. Null if unknown."
+    )
     silent_peers: list[str] = Field(default=[], description="The running nodes from which the node receives nothing.")
 
 
@@ -114,6 +117,7 @@ class ClusterStatus(Response):
 
     name: str
     size: int = 0
+    voter_ids: SkipJsonSchema[frozenset[str] | None] = Field(default=None, exclude=True, description="Their Raft ids.")
     leader: str | None = None
     quorum: bool = False
     ha: bool = Field(default=False, description="Every stream has at least three replicas.")
@@ -291,13 +295,14 @@ class Health(Response):
             return "some data has fewer than three replicas"
         voters = min(store.replicas, cluster.size or store.replicas)  # fewer between a removal and its replacement
         tolerated = (voters - 1) // 2
-        # A removed node that has rejoined may have no heartbeat and no replica, but it still raises the majority.
-        unknown_voters = cluster.size - len(cluster.nodes)
+        # A removed node that has rejoined raises the majority, but nobody can rely on its vote.
+        voting_nodes = sum(node.voter is not False for node in cluster.nodes)
+        unknown_voters = cluster.size - voting_nodes
         if cluster.nodes and unknown_voters > 0 and self.broker.kind != "external":
             tolerated = min(tolerated, (cluster.size - 1) // 2 - unknown_voters)
             if tolerated <= 0:
                 return (
-                    f"the cluster has {cluster.size} voters but {len(cluster.nodes)} nodes: "
+                    f"the cluster has {cluster.size} voters but {voting_nodes} nodes: "
                     "unless a node is joining, repeat each earlier `unibus cluster remove`"
                 )
         return _find_lost_margin(cluster.nodes, tolerated)

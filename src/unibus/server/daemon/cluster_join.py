@@ -16,6 +16,7 @@ from unibus import __version__
 from unibus._errors import StartupError, StorageUnavailableError
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.model.api.health import BrokerStatus, HealthReason, HeartbeatStatus
+from unibus.server.broker.cluster.removal import derive_peer_id
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.heartbeats import (
     Heartbeat,
@@ -178,11 +179,16 @@ class PeerTracker:
             reasons.append(HealthReason("this node is shutting down: use another node"))
         reasons += find_peer_problems(states, self._name, self.kv.removed_nodes())
         # This node's own heartbeat stops arriving when its replication fails.
-        history = self.broker_status().history
+        broker = self.broker_status()
+        history = broker.history
         own_state = {"serving": self.is_ready(), "history_served": history.served if history else None}
         nodes = [
             node.model_copy(update=own_state) if node.name == self._name else node for node in node_statuses(states)
         ]
+        if broker.cluster and (voter_ids := broker.cluster.voter_ids) is not None:
+            members = {node.name for node in nodes}.difference(self.kv.removed_nodes())
+            voters = {name for name in members if derive_peer_id(name) in voter_ids}
+            nodes = [node.model_copy(update={"voter": node.name in voters}) for node in nodes]
         return HeartbeatStatus(nodes=nodes, reasons=reasons, connected=connected)
 
     def _find_conflict(self, states: list[PeerState]) -> str | None:

@@ -4,7 +4,7 @@ The returned node removes itself while it runs, and then stops, so the cluster n
 for it. The other nodes delete its heartbeat, and also remove a returned node that has stopped for any other reason.
 All of that happens only while the other nodes are healthy, because otherwise the quorum may depend on that node.
 
-A node has returned if its name has both a mark of removal and a heartbeat. A node with an empty data directory clears
+A node has returned if its name has both a mark of removal and a heartbeat. A node that has never joined clears
 the mark before its first heartbeat, and nothing here sets a mark, so such a node stays.
 """
 

@@ -15,7 +15,7 @@ from unibus._errors import BrokerUnavailableError
 from unibus._util.tasks import cancel_tasks
 from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster import view
+from unibus.server.broker.cluster import removal, view
 from unibus.server.broker.consumers.listing import delete_orphans
 from unibus.server.broker.process.status import NatsStatus, fetch_leader
 from unibus.server.broker.settings.cluster import BrokerClusterOptions
@@ -143,8 +143,9 @@ class ClusterMonitor:
             reason = f"waiting for the cluster: {LEADER_STALLED if is_stalled else error.message}"
         if STREAM in streams:  # a stalled leader does not describe its stream
             self._track_topology(stream_leader=streams[STREAM].leader)
+        voter_ids = await removal.fetch_voter_ids(self._conns, self._options.node) if streams else None
         self._set_reason(reason)
-        self.status = view.build_status(routes, peers, streams, moving=self._moving)
+        self.status = view.build_status(routes, peers, streams, moving=self._moving, voter_ids=voter_ids)
         self.peers = {peer.name: peer.server for peer in peers}
         live_ids = frozenset((nats_status.server_id, *self.peers.values()))
         if (

@@ -1,4 +1,4 @@
-"""Removes a nats-server from JetStream's voters.
+"""Lists JetStream's voters, and removes a nats-server from them.
 
 A leader knows only the names that it has met since it started, and no request gives the id of a forgotten name. The id
 is a hash of the name, which cannot change, because every cluster's Raft state stores the ids.
@@ -20,6 +20,17 @@ def derive_peer_id(name: str) -> str:
     """Return the Raft id of the nats-server called `name`."""
     digest = hashlib.sha256(name.encode()).digest()
     return "".join(_ID_ALPHABET[byte % len(_ID_ALPHABET)] for byte in digest[:_ID_LENGTH])
+
+
+async def fetch_voter_ids(conns: SystemConnections, local_node: str) -> frozenset[str] | None:
+    """Return the Raft ids of all voters, or None if they are unknown or `derive_peer_id` does not apply to them."""
+    try:
+        own_state = await fetch_raftz(conns, local_node, META_GROUP)
+    except BrokerUnavailableError:
+        return None
+    if own_state is None or own_state.id != derive_peer_id(local_node):
+        return None
+    return frozenset({own_state.id, *own_state.peers})
 
 
 async def remove_voter(conns: SystemConnections, node: str, local_node: str) -> bool:

@@ -76,6 +76,7 @@ def build_status(
     streams: Mapping[str, ReplicationState],
     *,
     moving: bool = False,
+    voter_ids: frozenset[str] | None = None,
 ) -> ClusterStatus:
     """Build the cluster's part of `/healthz`. If JetStream described no `streams`, there is no quorum.
 
@@ -84,6 +85,7 @@ def build_status(
     return ClusterStatus(
         name=routes.cluster,
         size=routes.size,
+        voter_ids=voter_ids,
         leader=routes.leader,
         quorum=bool(streams) and all(state.quorum for state in streams.values()),
         ha=STREAM in streams and not moving and all(state.replicas >= 3 for state in streams.values()),

@@ -12,9 +12,13 @@ META_GROUP = "_meta_"
 
 
 class RaftNode(BaseModel):
-    """A replica's id, its election term, and the indexes of the last entries that it has committed and applied."""
+    """A replica's id, its election term, and the indexes of the last entries that it has committed and applied.
+
+    `peers` has an entry for the id of each other voter.
+    """
 
     id: str = ""
+    peers: dict[str, object] = {}
     term: int
     committed: int
     applied: int

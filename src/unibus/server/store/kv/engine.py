@@ -73,7 +73,7 @@ class KvStore:
         """Open the store and connect in the background.
 
         Args:
-            replica: Path of the local SQLite replica.
+            replica: Path of the local SQLite replica. A file beside it records that the node has joined.
             nats_server: This node's nats-server.
             node: This node's name.
             replicas: Replica count for a new bucket.
@@ -102,6 +102,7 @@ class KvStore:
             monotonic=monotonic,
             lease=lease,
             heartbeat=heartbeat,
+            joined_file=replica.with_name(f"{replica.name}.joined"),
         )
         return cls(kv_node, clock)
 

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Protocol
 
 import nats.errors
@@ -17,6 +18,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import NodeOutdatedError, NoQuorumError, StorageUnavailableError
 from unibus._transport import nats_compat
+from unibus._util.files import replace
 from unibus._util.tasks import cancel_tasks, wait_first
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.server.store.kv.entry import node_key, removed_key
@@ -80,6 +82,7 @@ class KvNode:
         monotonic: Callable[[], float],
         lease: float,
         heartbeat: Callable[[], bytes],
+        joined_file: Path,
     ) -> None:
         self.replica = replica
         self.progress = ReplicaProgress(lease)
@@ -90,6 +93,7 @@ class KvNode:
         self._name = bucket
         self._key = node_key(node)
         self._mark_key = removed_key(node)
+        self._joined_file = joined_file
         self._replicas = replicas
         self._log = log
         self._now = monotonic
@@ -228,7 +232,7 @@ class KvNode:
         stream = await bucket.ensure(self._replicas)
         # A write needs a quorum, which ensures that the following reads do not go to a deposed leader.
         try:
-            await self._clear_mark(bucket)
+            await self._join(bucket)
             registered_at = await bucket.put(self._key, self._heartbeat())
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
@@ -257,14 +261,18 @@ class KvNode:
         )
         raise nats.errors.ConnectionClosedError
 
-    async def _clear_mark(self, bucket: RecordBucket) -> None:
-        """Let a new node take over the name of a removed node.
+    async def _join(self, bucket: RecordBucket) -> None:
+        """Let a new node take over the name of a removed node, and record that this node is not new any more.
 
-        A node is new until its replica has a record, so a crash before this point does not make it a returned node.
+        The record is a synced file, because a power cut or a rebuild can leave the replica of an old node empty.
         """
+        if await asyncio.to_thread(self._joined_file.exists):
+            return
         is_new = not (await self.replica.checkpoint()).sequence
         if is_new and await bucket.next_from_leader(0, self._mark_key) is not None:
             await bucket.delete(self._mark_key)
+        with contextlib.suppress(OSError):  # the disk may be full; the next session tries again
+            await asyncio.to_thread(replace, self._joined_file, b"")
 
     async def _poll_loop(self, bucket: RecordBucket, stream: str, *, replaying: bool) -> None:
         while True:

@@ -36,6 +36,19 @@ async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:
                 await wait_for_nodes(fourth, "one", "two", "four")
 
 
+async def test_only_a_node_that_never_joined_takes_over_a_removed_name(
+    server: JetStreamServer, bucket: str, tmp_path: Path
+) -> None:
+    """The replica is empty in both cases, as after a power cut in a node's first minute."""
+    async with open_kv_store(server, tmp_path / "one", bucket, name="one") as first:
+        async with open_kv_store(server, tmp_path / "old", bucket, name="two"):
+            await wait_for_nodes(first, "one", "two")
+        await first.remove_node("two")
+        for replica, removed in (("old", {"two"}), ("new", set()), ("new", set())):
+            async with open_kv_store(server, tmp_path / replica, bucket, name="two") as second:
+                assert second.removed_nodes() == removed
+
+
 async def test_node_is_listed_although_its_heartbeat_is_replaced_during_the_load(
     server: JetStreamServer, bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

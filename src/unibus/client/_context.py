@@ -1,6 +1,6 @@
 """The components that all rooms of one client share: identity, verified logs, keys and connections."""
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Mapping
 
 from yarl import URL
@@ -46,6 +46,8 @@ class ClientContext:
         """Tokens of deliveries that have ended. Each new delivery asks the node to replace one of them, which would
         otherwise count against the user's limit until it expires after a minute.
         """
+        self.logged_losses: defaultdict[str, set[int]] = defaultdict(set)
+        """By room, the losses of the whole bus that were logged, so that further reads do not log them again."""
         self.replica = replica
         self.keyring = Keyring(api, identity, self.replica)
         self.flusher = StateFlusher(trust_store)

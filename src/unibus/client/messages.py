@@ -764,6 +764,8 @@ class RejectedFrame:
     error: UnibusError
     # The user on whose NATS subject the frame arrived.
     _publisher: str | None = field(default=None, repr=False, compare=False)
+    # For a loss that each read reports again: the losses that the client has logged for this room.
+    _logged_losses: set[int] | None = field(default=None, repr=False, compare=False)
 
     @property
     def summary(self) -> str:
@@ -781,6 +783,12 @@ class RejectedFrame:
 
 def log_rejection(rejection: RejectedFrame) -> None:
     """Log a rejected frame as a warning. Used when the application passes no callback."""
+    if (logged_losses := rejection._logged_losses) is not None:  # noqa: SLF001 - this module's own field
+        # A node may not know where a loss ends. It then reports the end of the stream, which moves.
+        loss = 0 if isinstance(rejection.error, FramesMayBeLostError) else rejection.sequence
+        if loss in logged_losses:
+            return
+        logged_losses.add(loss)
     log.warning(
         "%s of room %s%s: %s (%s)",
         rejection.summary,

@@ -147,7 +147,8 @@ class ReadCursor:
         losses += self._record_discontinuities(reply)
         if reply.lost_until is not None and not self._knows_of_loss:
             self._knows_of_loss = True
-            if not losses and self._crosses_unreported_loss(reply, reply.lost_until):
+            is_covered = rolled_back or any(sequence > reply.lost_until for sequence, _ in losses)
+            if not is_covered and self._crosses_unreported_loss(reply, reply.lost_until):
                 losses.append((reply.lost_until + 1, LOSS_REPORTED))
         if self.start is not None and not rolled_back:
             return Opening(None, losses)

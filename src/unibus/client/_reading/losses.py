@@ -96,6 +96,12 @@ class LossReporter:
         save_interval = min(MAX_SAVE_INTERVAL, (retention.seconds or math.inf) / SAVES_PER_AGE_LIMIT)
         await self._cursor.mark_caught_up(time.time(), save_interval)
 
+    def report_bus_loss(self, rejection: RejectedFrame) -> None:
+        """Report a loss of the whole bus in one run only, although the cursor of a quiet room stays before the loss."""
+        if rejection.sequence not in self._cursor.reported_losses:
+            self._on_rejected(rejection)
+            self._cursor.add_reported_loss(rejection.sequence)
+
     def report_gap(self, sequence: int, sender: str, handle: str, frames: int) -> None:
         """Report a gap after a frame that this identity has received, in a room whose limits can explain the gap."""
         error = FrameMissingError(

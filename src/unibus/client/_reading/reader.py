@@ -33,7 +33,7 @@ from unibus.client._context import ClientContext
 from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
 from unibus.client._reading.cursor import (
     LOSS_REPORTED,
-    RESTORED,
+    ROLLED_BACK,
     DeliveryReply,
     Opening,
     ReadCursor,
@@ -362,14 +362,23 @@ class RoomReader:
             self._on_rejected(RejectedFrame(self._room, sequence, None, error))
 
     def _report_loss(self, sequence: int, cause: str) -> None:
+        message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
+        if cause == ROLLED_BACK:  # it has no discontinuity, because only the reader can detect it
+            self._on_rejected(RejectedFrame(self._room, sequence, None, BusRestoredError(message)))
+            return
+
+        # The node reports any other loss to every read that starts before it.
+        error: UnibusError
         if cause == LOSS_REPORTED:  # not a `BusRestoredError`, because this reader's positions are still valid
             error = FramesMayBeLostError(f"{cause}, possibly of this room: ask the operator to run `unibus health`")
-            self._on_rejected(RejectedFrame(self._room, sequence, None, error))
-            return
-        message = f"{cause}, so some messages may be gone; all messages sent since then are delivered"
-        # The node reports a restore as a discontinuity. A rollback has none, because only the reader can detect it.
-        extra = {"discontinuity": sequence - 1} if cause == RESTORED else {}
-        self._on_rejected(RejectedFrame(self._room, sequence, None, BusRestoredError(message, **extra)))
+        else:
+            error = BusRestoredError(message, discontinuity=sequence - 1)
+        logged_losses = self._context.logged_losses[self._room]
+        rejection = RejectedFrame(self._room, sequence, None, error, _logged_losses=logged_losses)
+        if self.loss_reporter is None:
+            self._on_rejected(rejection)
+        else:
+            self.loss_reporter.report_bus_loss(rejection)
 
     async def _receive(
         self, connection: BrokerConnection, state: DeliveryState

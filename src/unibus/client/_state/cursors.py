@@ -43,6 +43,7 @@ class DurableCursor:
         bookmark: After the last processed message, if any.
         caught_up_at: When the reader last had nothing left to read or was told of a loss, in Unix seconds. For a new
             cursor, and for a file without this member, it is when the cursor was opened.
+        reported_losses: The sequence after each loss of the whole bus that the reader has been told of.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class DurableCursor:
             raise InvalidInputError("a durable cursor is kept beside the state file: pass state= to connect()")
         self.bookmark: Bookmark | None = None
         self.caught_up_at = time.time()
+        self.reported_losses: tuple[int, ...] = ()
         self._name = name
         self._sync_output = sync_output
         self._path = cursor_path(state_path, room, name)
@@ -87,6 +89,7 @@ class DurableCursor:
 
     def _restore(self, members: dict[str, Any]) -> None:
         self.bookmark = self._saved = _parse_bookmark(members)
+        self.reported_losses = tuple(map(int, members.get("reported_losses", ())))
         if "caught_up_at" in members:
             self.caught_up_at = self._saved_caught_up_at = float(members["caught_up_at"])
 
@@ -119,6 +122,12 @@ class DurableCursor:
             self._saved = None  # makes the next save write the unchanged bookmark too
             await self.advance(self.bookmark)
 
+    def add_reported_loss(self, sequence: int) -> None:
+        """Remember a loss with the next save, and forget the losses that the reader has passed."""
+        position = self.bookmark.position.sequence if self.bookmark else 0
+        self.reported_losses = (*(loss for loss in self.reported_losses if loss >= position), sequence)
+        self._saved = None  # makes the next save write the unchanged bookmark too
+
     async def _save_when_due(self) -> None:
         try:
             while self._due_at is not None:
@@ -143,7 +152,8 @@ class DurableCursor:
             if bookmark and bookmark != self._saved:
                 if self._sync_output is not None:
                     self._sync_output()
-                _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at})
+                losses = {"reported_losses": self.reported_losses} if self.reported_losses else {}
+                _FORMAT.save(self._path, {**bookmark._asdict(), "caught_up_at": caught_up_at, **losses})
                 self._saved = bookmark
                 self._saved_caught_up_at = caught_up_at
 

@@ -5,7 +5,16 @@ from datetime import UTC, datetime
 import pytest
 
 from unibus.client._checkpoint import Checkpoint, Watermark
-from unibus.client._reading.cursor import RESTORED, ROLLED_BACK, DeliveryReply, Opening, ReadCursor, RewindRange, Start
+from unibus.client._reading.cursor import (
+    LOSS_REPORTED,
+    RESTORED,
+    ROLLED_BACK,
+    DeliveryReply,
+    Opening,
+    ReadCursor,
+    RewindRange,
+    Start,
+)
 from unibus.client._reading.delivery import DeliveredFrame, Idle
 from unibus.client.messages import START, Bookmark, Position
 from unibus.errors import FrameMissingError, VerificationError
@@ -96,6 +105,12 @@ def test_restore_ahead_is_reported_once(since: Position | None, start: int, loss
     assert cursor.open(reply(start, restored=100)).losses == losses
     assert cursor.open(reply(start, restored=100)).losses == []
     assert cursor.open(reply(start, restored=200)).losses == [(201, RESTORED)]
+
+
+@pytest.mark.parametrize(("lost_until", "later_losses"), [(4, []), (100, []), (107, [(108, LOSS_REPORTED)])])
+def test_restore_covers_only_earlier_losses(lost_until: int, later_losses: list[tuple[int, str]]) -> None:
+    opening = ReadCursor(Position(4, 0), follow=True).open(reply(3, restored=100)._replace(lost_until=lost_until))
+    assert opening.losses == [(101, RESTORED), *later_losses]
 
 
 @pytest.mark.parametrize(

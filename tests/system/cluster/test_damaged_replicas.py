@@ -16,6 +16,7 @@ from tests.support.builders import identity
 from tests.support.cli import UNIBUS
 from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, Health, open_cluster
 from tests.support.disk_damage import first_block, flip_bit, truncate
+from tests.support.polling import eventually
 from unibus._errors import BrokerUnavailableError
 from unibus.client._config.identity_file import save_identity
 from unibus.deploy.hosts.health import describe_damage, parse_health
@@ -246,6 +247,15 @@ async def test_nothing_is_discarded_without_an_intact_replica(nodes: Cluster) ->
     async with nodes.connect_as("ada") as ada:
         with pytest.raises(BrokerUnavailableError, match="cannot back up while the messages replica"):
             await ada.admin.backup(nodes.base / "backup")
+
+        async def is_reader_told() -> bool:
+            reports = []
+            room = await ada.room("ops")
+            async for _ in room.messages("start", follow=False, on_rejected=reports.append):
+                pass
+            return any("may be missing" in report.summary for report in reports)
+
+        await eventually(is_reader_told, timeout=TIMEOUT)
 
 
 @pytest.mark.slow

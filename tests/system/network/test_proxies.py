@@ -68,7 +68,7 @@ def problems(user: CliUser, status: int = 0) -> dict[str, str]:
     """Return the warnings and failures of `unibus doctor`."""
     result = user.run("--json", "doctor")
     assert (result.status, len(result.json)) == (status, len(CHECKS)), result
-    rows = (row for row in result.json if row["check"] != "recovery")  # it does not depend on the network
+    rows = (row for row in result.json if row["check"] not in {"recovery", "backup"})  # neither depends on the network
     return {row["check"]: row["detail"] for row in rows if row["status"] in {"warn", "fail"}}
 
 

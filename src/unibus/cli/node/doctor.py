@@ -22,7 +22,8 @@ def command(context: click.Context, cli: CliContext) -> None:
 
     Checks DNS, TLS, HTTP, the clock, your identity, your state file and both NATS transports of each node, and says
     how to fix what fails. Exits with status 1 if a node cannot be used. One working transport is enough. A store that
-    is too large, over 3,000 users, and an untested or vulnerable nats-server cause only a warning.
+    is too large or was never backed up, over 3,000 users, and an untested or vulnerable nats-server cause only a
+    warning.
 
     If none of the profile's nodes responds, the command also checks the other nodes of their cluster. With --url, only
     those nodes are checked.

@@ -14,6 +14,7 @@ from yarl import URL
 
 from unibus._errors import TlsDowngradedError, WrongBusError, describe_os_error
 from unibus._util.addresses import is_loopback
+from unibus._util.durations import format_duration
 from unibus._util.proxy import proxy_for
 from unibus._util.tasks import for_each
 from unibus._util.version import full_version
@@ -65,6 +66,7 @@ CHECKS = (
     "websocket",
     "broker",
     "storage",
+    "backup",
     "users",
 )
 TIMEOUT = 5.0
@@ -109,14 +111,13 @@ async def _run_checks(
     yield _check_http(node, health)
     yield (clock := check_clock(health.time, time.time()))
     if clock.status != "fail":
-        async for check in _run_signed_checks(node, tls, health, load_identity, state, bus):
+        async for check in _run_signed_checks(node, tls, load_identity, state, bus):
             yield check
 
 
 async def _run_signed_checks(
     node: URL,
     tls: ssl.SSLContext | None,
-    health: Health | BriefHealth,
     load_identity: Callable[[], IdentityKeys],
     state: Path,
     bus: str | None,
@@ -127,10 +128,10 @@ async def _run_signed_checks(
         await api.open()
         try:
             view, bus = await _authenticate(api, bus)
-            if isinstance(health, BriefHealth):
-                health = await api.get_health(node)
-                yield _check_http(node, health)  # replaces the earlier result
+            health = await api.get_health(node)  # only a signed request gets the whole report
+            yield _check_http(node, health)  # replaces the earlier result
             yield check_broker(health.broker)
+            yield check_backup(health, time.time())
             yield (storage := check_storage(health))
             # In a store that is too large, reading an old frame can stall every room.
             rooms = [] if storage.status == "warn" else (await api.list_rooms("")).rooms
@@ -246,6 +247,18 @@ def check_storage(health: Health) -> Check:
     if stored_bytes <= limit:
         return Check("storage", "ok", detail)
     return Check("storage", "warn", f"{detail}, {risk}; {SHRINK_ADVICE} or a separate bus (docs/how-to/second-bus.md)")
+
+
+def check_backup(health: Health, now: float) -> Check:
+    """Warn if a single node has never sent a backup. `now` is in Unix seconds."""
+    if health.last_backup is None:
+        return Check("backup", "skip", "applies only to admins")
+    if health.last_backup:
+        age = format_duration(max(0, now - health.last_backup))
+        return Check("backup", "ok", f"this node last sent a backup {age} ago")
+    if health.cluster:
+        return Check("backup", "skip", "this node has never sent a backup, but another node of its cluster may have")
+    return Check("backup", "warn", "this node has never been backed up; see docs/how-to/backup-and-restore.md")
 
 
 async def _authenticate(api: ControlApi, expected_bus: str | None) -> tuple[BusView, str]:

@@ -131,6 +131,16 @@ def test_many_users_are_only_a_warning_for_admins(ada: CliUser, add_user: UserFa
     assert run_doctor(member, count - 1)["status"] == "skip"
 
 
+@pytest.mark.changes_bus
+def test_an_admin_is_warned_until_the_first_backup(ada: CliUser, add_user: UserFactory) -> None:
+    def find_status(user: CliUser) -> str:
+        return next(row["status"] for row in user.run_json("doctor") if row["check"] == "backup")
+
+    assert (find_status(ada), find_status(add_user("not-an-admin"))) == ("warn", "skip")
+    ada.run_ok("backup", "first.backup")
+    assert find_status(ada) == "ok"
+
+
 def test_large_store_is_only_a_warning(ada: CliUser, room: str) -> None:
     def run_doctor() -> Any:
         """Return the result for storage, with a threshold of 100 kB."""

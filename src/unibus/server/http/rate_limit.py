@@ -38,6 +38,8 @@ _AUTH_FAILURES = (
 )
 _EXPENSIVE_PATHS = ("/metrics", "/openapi.json", RELAY_PATH)
 """Public paths that cost about ten times as much as other unauthenticated requests."""
+_CHARGE = web.RequestKey("charge", int)
+"""What a request has cost its address, unless a TLS handshake paid for the request."""
 
 
 class RequestRateLimiter:
@@ -93,6 +95,13 @@ class RequestRateLimiter:
             _raise_if_limited(
                 self._addresses.acquire_or_delay(address, self._clock(), cost), "requests from this address"
             )
+            request[_CHARGE] = cost
+
+    def refund_request(self, request: web.Request) -> None:
+        """Reduce what `on_start` has counted to one request, because the client has logged in."""
+        address = self._request_key(request)
+        if address is not None and _CHARGE in request:
+            self._addresses.charge(address, 1 - request.pop(_CHARGE), self._clock())
 
     def charge_address(self, peer: str | None) -> None:
         """Count expensive unauthenticated work, such as a TLS handshake.

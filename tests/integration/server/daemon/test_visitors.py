@@ -42,22 +42,28 @@ async def test_visitors_from_loopback_share_a_request_limit(tmp_path: Path) -> N
         assert [await get_status(http, "/metrics") for _ in range(3)] == [200] * 3
 
 
-async def test_visitors_from_loopback_have_a_login_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def log_in(**headers: str) -> bool:
-        async with http.ws_connect("/v1/nats", headers=headers) as socket:
-            greeting = json.loads((await socket.receive_bytes()).removeprefix(b"INFO "))
-            signature = b64u(login.key.sign(greeting["nonce"].encode()))
-            options = {"nkey": login.key.public, "sig": signature, "auth_token": login.token(), "verbose": False}
-            await socket.send_str(f"CONNECT {json.dumps(options)}\r\nPING\r\n")
-            return b"PONG" in await socket.receive_bytes()
+async def log_in(http: aiohttp.ClientSession, bus_id: str, **headers: str) -> bool:
+    login = identity("ada").nats_login(bus_id, user("ada"))
+    async with http.ws_connect("/v1/nats", headers=headers) as socket:
+        greeting = json.loads((await socket.receive_bytes()).removeprefix(b"INFO "))
+        signature = b64u(login.key.sign(greeting["nonce"].encode()))
+        options = {"nkey": login.key.public, "sig": signature, "auth_token": login.token(), "verbose": False}
+        await socket.send_str(f"CONNECT {json.dumps(options)}\r\nPING\r\n")
+        return b"PONG" in await socket.receive_bytes()
 
+
+async def test_visitors_from_loopback_have_a_login_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(authorizer, "LOGIN_RATE", 0.001)
     monkeypatch.setattr(authorizer, "LOGIN_BURST", 1)
     async with run_behind_proxy(tmp_path) as (bus, http), bus.connect_as("ada") as ada:
-        login = identity("ada").nats_login(ada.id, user("ada"))
-        assert await log_in(**VISITOR)
-        assert not await log_in(**VISITOR)
-        assert await log_in()
+        outcomes = [await log_in(http, ada.id, **VISITOR) for _ in range(3)]
+        assert outcomes == [True, True, False]  # the user's limit, and then the address's
+        assert await log_in(http, ada.id)
+
+
+async def test_valid_login_through_a_proxy_counts_as_one_request(tmp_path: Path) -> None:
+    async with run_behind_proxy(tmp_path, rate_per_address=2) as (bus, http), bus.connect_as("ada") as ada:
+        assert all([await log_in(http, ada.id, **VISITOR) for _ in range(8)])  # the burst pays for two strangers
 
 
 async def test_visitors_who_never_log_in_cannot_hold_every_connection(

@@ -16,9 +16,9 @@ from unibus.server.services.interfaces import AccessPolicy, Grants
 
 MAX_CONNECTIONS_PER_USER = 1000
 LOGIN_RATE = 50
-"""Logins per second from one address."""
+"""Logins per second from one address. A user's valid logins do not count, up to the same rate."""
 LOGIN_BURST = 500
-"""Logins that one address may make at once. After a restart, 1,000 clients behind it reconnect within ten seconds."""
+"""Logins in a burst, for an address and for a user."""
 REAUTH_RATE = 0.1
 """Reauthentications per second of one connection. Each configuration reload reauthenticates every connection."""
 REAUTH_BURST = 20
@@ -32,6 +32,7 @@ class _Authenticator:
     def __init__(self, traffic: TrafficLimiter) -> None:
         self._traffic = traffic
         self._logins = TokenBuckets(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
+        self._user_logins = TokenBuckets(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
         self._reauths = TokenBuckets(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
 
     def authenticate(self, attempt: LoginAttempt, user: str, bus: str, now: float, *, forwarded: bool) -> None:
@@ -43,6 +44,15 @@ class _Authenticator:
         ACTOR.set(user)
         if self._traffic.is_banned(user, now):
             raise RateLimitedError("this user is temporarily banned for exceeding a limit: try again later")
+
+    def refund_address(self, attempt: LoginAttempt, user: str, now: float, *, forwarded: bool) -> None:
+        """Count a valid login against its user instead of its address, so that a fleet can share an address.
+
+        Beyond the user's limit the address pays. Refusing the user would let a stolen device lock its owner out.
+        """
+        address = address_key(attempt.host, forwarded=forwarded)
+        if address is not None and not attempt.is_reauth and self._user_logins.acquire_or_delay(user, now) == 0:
+            self._logins.refund(address, now)
 
     def _verify(self, attempt: LoginAttempt, bus: str, now: float, *, forwarded: bool) -> None:
         address = address_key(attempt.host, forwarded=forwarded)
@@ -128,6 +138,7 @@ class LoginAuthorizer:
         self._authenticator.authenticate(attempt, user, self._policy.bus_id(), self._monotonic(), forwarded=forwarded)
         # Nothing may await between this check and `_register`, or a revocation of the device could miss the connection.
         self._policy.require_device(attempt.unverified_device)
+        self._authenticator.refund_address(attempt, user, self._monotonic(), forwarded=forwarded)
         rooms = requested_rooms(attempt)
         connection = self._register(attempt)
         if self._registry.count_for(user) > MAX_CONNECTIONS_PER_USER:

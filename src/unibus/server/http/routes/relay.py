@@ -22,7 +22,7 @@ from unibus.server.http.body import WRITE_TIMEOUT
 from unibus.server.http.forwarding import IS_FORWARDED, PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
 from unibus.server.http.operations import Auth, ResponseSpec, RouteTable
-from unibus.server.http.relay_memory import RelayBudgets, RelayMeter
+from unibus.server.http.relay_memory import RelayMeter
 from unibus.server.http.routing import Call
 from unibus.server.services.interfaces import RelayedConnection
 
@@ -57,7 +57,7 @@ async def connect_nats(call: Call) -> web.StreamResponse:
     _check_origin(request)
     cast("HttpConnection", request.protocol).limit_input(MAX_BYTES_BEFORE_LOGIN)
     async with call.api.open_relay(request.remote or "", forwarded=request.get(IS_FORWARDED, False)) as broker:
-        relay = _Relay(request, socket, broker, call.api.relay_budgets)
+        relay = _Relay(call, socket, broker)
         try:
             await socket.prepare(request)
         except ConnectionError:
@@ -76,13 +76,11 @@ def _check_origin(request: web.Request) -> None:
 
 
 class _Relay:
-    def __init__(
-        self, request: web.Request, socket: web.WebSocketResponse, broker: RelayedConnection, budgets: RelayBudgets
-    ) -> None:
-        self._connection = cast("HttpConnection", request.protocol)
+    def __init__(self, call: Call, socket: web.WebSocketResponse, broker: RelayedConnection) -> None:
+        self._call = call
+        self._connection = cast("HttpConnection", call.request.protocol)
         self._socket = socket
         self._broker = broker
-        self._budgets = budgets
         self._meter = RelayMeter(self._connection)
         self._logged_in = False
 
@@ -110,7 +108,8 @@ class _Relay:
             if not self._logged_in and b"PONG\r\n" in data:  # nats-server answers a PING only after a login
                 self._logged_in = True
                 self._connection.detach()
-                self._meter.start(self._budgets.get(self._broker.get_user()))
+                self._call.api.limiter.refund_request(self._call.request)
+                self._meter.start(self._call.api.relay_budgets.get(self._broker.get_user()))
             async with asyncio.timeout(WRITE_TIMEOUT):
                 await self._socket.send_bytes(data)
             self._meter.update()

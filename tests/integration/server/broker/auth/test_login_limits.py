@@ -93,12 +93,12 @@ async def callout_service(
             await callout.close()
 
 
-async def test_login_rate_is_per_address(tmp_path: Path) -> None:
+async def test_failed_logins_are_limited_per_address(tmp_path: Path) -> None:
     policy, alice, now = TablePolicy(), Member(), 100.0
     policy.rooms[alice.user] = {ROOM}
     async with callout_service(tmp_path, policy, lambda: now) as login:
         assert await login(alice, 1) == "ok"
-        assert {await login(Member(), 10 + cid) for cid in range(LOGIN_BURST - 1)} == {"unknown-user"}
+        assert {await login(Member(), 10 + cid) for cid in range(LOGIN_BURST)} == {"unknown-user"}
         policy.calls = asyncio.Queue()
         assert await login(alice, 5001) == "rate-limited"
         assert policy.calls.empty()
@@ -106,9 +106,25 @@ async def test_login_rate_is_per_address(tmp_path: Path) -> None:
         assert await login(alice, 5002, OTHER_HOST) == "ok"
         assert {await login(alice, 6000 + cid, LOOPBACK) for cid in range(20)} == {"ok"}
         now += 1.0
-        assert [await login(alice, 7000 + cid) for cid in range(LOGIN_RATE + 1)] == ["ok"] * LOGIN_RATE + [
-            "rate-limited"
-        ]
+        assert await login(alice, 5003) == "ok"
+        outcomes = [await login(Member(), 7000 + cid) for cid in range(LOGIN_RATE + 1)]
+        assert outcomes == ["unknown-user"] * LOGIN_RATE + ["rate-limited"]
+
+
+async def test_valid_logins_count_against_their_address_only_beyond_their_users_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    burst = 3
+    monkeypatch.setattr("unibus.server.broker.auth.authorizer.LOGIN_BURST", burst)
+    policy, fleet = TablePolicy(), [Member() for _ in range(4 * burst)]
+    policy.rooms.update({member.user: {ROOM} for member in fleet})
+    async with callout_service(tmp_path, policy, lambda: 100.0) as login:
+        assert {await login(member, cid) for cid, member in enumerate(fleet, 1)} == {"ok"}
+
+        stolen = fleet[0]
+        outcomes = [await login(stolen, 100 + cid, OTHER_HOST) for cid in range(2 * burst)]
+        assert outcomes == ["ok"] * (2 * burst - 1) + ["rate-limited"]
+        assert await login(stolen, 200) == "ok"  # the owner, at another address
 
 
 async def test_log_throttle_is_per_address(tmp_path: Path) -> None:

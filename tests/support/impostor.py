@@ -122,10 +122,10 @@ class NetworkPath:
             their_reader, their_writer = await asyncio.open_connection(*self._addresses[target])
             with closing(their_writer):
                 their_writer.write(first)
-                await asyncio.gather(_copy(reader, their_writer), _copy(their_reader, writer))
+                await asyncio.gather(copy_stream(reader, their_writer), copy_stream(their_reader, writer))
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with closing(writer), suppress(OSError):
         while data := await reader.read(65536):
             writer.write(data)

@@ -12,6 +12,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import UnreachableError, describe_errno
+from unibus._util.connector import Connector, describe_proxy_failure
 from unibus._util.proxy import proxy_for
 from unibus._util.tls import create_client_context
 from unibus.errors import InvalidInputError
@@ -34,7 +35,7 @@ async def request(
     try:
         proxy = proxy_for(url)
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(timeout)) as http,
+            aiohttp.ClientSession(connector=Connector(), timeout=aiohttp.ClientTimeout(timeout)) as http,
             http.request(method, url, headers=headers, ssl=tls, proxy=proxy, allow_redirects=False) as response,
         ):
             yield response
@@ -50,7 +51,7 @@ def describe_failure(error: Exception) -> str:
         case aiohttp.ClientHttpProxyError():
             cause = f"the forward proxy responded with {error.status}"
         case aiohttp.ClientProxyConnectionError():
-            cause = f"the forward proxy cannot be reached: {describe_errno(error.os_error)}"
+            cause = f"the forward proxy cannot be reached: {describe_proxy_failure(error.os_error)}"
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as refusal):
             cause = f"the certificate is not valid: {refusal.verify_message}"
         case aiohttp.ClientSSLError():

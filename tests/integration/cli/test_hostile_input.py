@@ -108,7 +108,7 @@ def test_nats_host_from_a_server(host: str) -> None:
 def test_proxy_variables(proxy: str, no_proxy: str) -> None:
     with environment(http_proxy=proxy, no_proxy=no_proxy):
         check_usable(url := proxy_for(URL("http://example.org")) or LOCAL)
-        encode_basic_auth(url.user or "", url.password or "", "latin-1")
+        encode_basic_auth(url.user or "", url.password or "", "utf-8")
 
 
 @given(st.sampled_from(["PROFILE", "IDENTITY", "STATE", "CA", "CLIENT_CERT"]), PATHS)

@@ -72,6 +72,13 @@ def test_healthy_cluster_has_no_faults() -> None:
             node("c", acl=False),
             ["c: NATS subjects are not limited to room members (acl)", "c: acl is no, but most nodes have yes"],
         ),
+        (
+            node("c", tls=False, tls_optional=True),
+            [
+                "c: unibus clients use TLS, but the node also accepts cleartext, which --tls auto would refuse",
+                "c: tls is no, but most nodes have yes",
+            ],
+        ),
         (node("c", tls=False), ["c: clients are not served over TLS", "c: tls is no, but most nodes have yes"]),
         (
             node("c", route_tls=None),

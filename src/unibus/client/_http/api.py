@@ -28,7 +28,7 @@ from unibus.client._http.failover import (
     RetryState,
     classify_failure,
 )
-from unibus.client._http.line import Line, NodeCaContext
+from unibus.client._http.line import Line, NodeCaContext, uses_node_ca
 from unibus.client._http.nodes import NodePool, parse_urls
 from unibus.client._http.session import PrehashedBody, SignedSession, describe_response, read_body
 from unibus.crypto.encoding import b64u, dump_json
@@ -443,6 +443,17 @@ class ControlApi:
         """Check with an unsigned request that a failover candidate serves this bus, before anything is signed."""
         if self.bus is None or not self.nodes.can_fail_over or self._bus_by_node.get(node) == self.bus:
             return
+        if uses_node_ca(node):  # a line keeps its first CA, which must not be that of another bus's node
+            try:
+                async with self.on_new_line(node) as api:
+                    await api._require_bus(node, self.bus)  # noqa: SLF001 - same class
+            except UnibusError as error:
+                raise self.line.soften(error) from error.__cause__
+        else:
+            await self._require_bus(node, self.bus)
+        self._bus_by_node[node] = self.bus
+
+    async def _require_bus(self, node: URL, bus: str) -> None:
         timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT, sock_read=READ_TIMEOUT)
         try:
             view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
@@ -453,9 +464,8 @@ class ControlApi:
             if classify_failure(error) is not FailureKind.FINAL:
                 raise
             bus_id = None
-        if bus_id != self.bus:
-            raise WrongBusError(f"{node} does not serve the bus {self.bus[:12]}…; check the URL")
-        self._bus_by_node[node] = bus_id
+        if bus_id != bus:
+            raise WrongBusError(f"{node} does not serve the bus {bus[:12]}…; check the URL")
 
     async def _call_node[Model: Response](
         self,

@@ -25,6 +25,7 @@ from unibus._errors import (
     UnrecognizedError,
     describe_errno,
 )
+from unibus._util.connector import Connector, describe_proxy_failure
 from unibus._util.proxy import proxy_for
 from unibus._util.tasks import check_loop, running_loop
 from unibus.client._http.line import Line, NodeCaContext, load_node_ca, uses_node_ca
@@ -55,6 +56,7 @@ _WRITE_SIZE = 512 * 1024
 """Bytes of a large body that are passed to the transport at a time."""
 _MAX_LOCATION_LENGTH = 200
 _NOT_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}  # OpenSSL's reasons, before and since 3.2
+_OUTSIDE_VALIDITY = {9, 10}  # OpenSSL's verify codes for a certificate that is not yet valid, or has expired
 _RETRY_AFTER = re.compile(r"[0-9]{1,9}")
 
 
@@ -107,7 +109,7 @@ def _proxy_error(
     url: URL, proxy: URL, error: aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError
 ) -> UnreachableError:
     if isinstance(error, aiohttp.ClientConnectorError):
-        cause = f"{describe_errno(error.os_error)}; check {url.scheme.upper()}_PROXY and NO_PROXY"
+        cause = f"{describe_proxy_failure(error.os_error)}; check {url.scheme.upper()}_PROXY and NO_PROXY"
     else:
         cause = f"HTTP {error.status}; {_suggest_proxy_fix(url, error.status)}"
     return UnreachableError(f"cannot reach {str(url).rstrip('/')} through the proxy {proxy.origin()}: {cause}")
@@ -118,7 +120,7 @@ def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout, node
     is_cleartext = node.scheme == "http" and not uses_node_ca(node)
     return aiohttp.ClientSession(
         # Some forward proxies close after each cleartext response without saying so.
-        connector=aiohttp.TCPConnector(ssl=tls or True, force_close=proxy_for(node) is not None and is_cleartext),
+        connector=Connector(ssl=tls or True, force_close=proxy_for(node) is not None and is_cleartext),
         timeout=timeout,
         headers={**CLIENT_HEADER, "Accept-Encoding": "identity"},  # prevents decompression bombs
         auto_decompress=False,
@@ -294,9 +296,14 @@ class SignedSession:
             return self.line.soften(self.line.no_tls_error(node))
         self.line.record_rejected_certificate()
         reason = getattr(error.certificate_error, "verify_message", "invalid")
+        if getattr(error.certificate_error, "verify_code", None) in _OUTSIDE_VALIDITY:
+            return UnreachableError(
+                f"the certificate of {format_url(node)} is not valid at this machine's time ({reason}): "
+                "correct the clock of this machine or of the node"
+            )
         return UnreachableError(
             f"the certificate of {format_url(node)} does not fit the node's key ({reason}): "
-            "check the clocks of both machines; otherwise someone may be impersonating the node"
+            "unless the node has just got a new key, someone may be impersonating the node"
         )
 
     async def _send_signed(
@@ -376,7 +383,7 @@ def describe_response(response: aiohttp.ClientResponse) -> str:
     """Describe a response that does not seem to come from a node, and suggest a fix."""
     url = response.url.with_query(None)
     status = response.status
-    proxy = proxy_for(url)
+    proxy = proxy_for(url.with_scheme("http") if "ca" in response.url.query else url)  # as the user wrote the address
     route = f" through the proxy {proxy.origin()}" if proxy else ""
     location = printable(response.headers.get("Location"))[:_MAX_LOCATION_LENGTH]
     redirect = f", redirecting to {location}" if location else ""

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import ssl
 from collections import deque
-from typing import cast
+from typing import Any, cast
 
 from nats.aio.transport import Transport
 from websockets.asyncio.client import ClientConnection, connect
@@ -13,7 +13,7 @@ from websockets.protocol import State
 from yarl import URL
 
 from unibus.client._http.line import NodeCaContext
-from unibus.client._http.tls import certificate_error
+from unibus.client._http.tls import certificate_error, create_tls_context
 from unibus.model.api.client_header import CLIENT_HEADER
 
 MAX_MESSAGE_BYTES = 256 * 1024
@@ -42,6 +42,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
         OSError: The connection or the upgrade failed.
         CertificateRejectedError: The certificate is not trusted.
     """
+    options: dict[str, Any] = {"proxy_ssl": create_tls_context()} if proxy and proxy.scheme == "https" else {}
     try:
         socket = await _ConnectWithoutRedirects(
             address,
@@ -52,6 +53,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
             ping_interval=None,  # the NATS protocol has its own pings
             max_size=MAX_MESSAGE_BYTES,
             create_connection=_CountingConnection,
+            **options,
         )
     except ssl.SSLCertVerificationError as error:
         if isinstance(tls, NodeCaContext):

@@ -50,7 +50,7 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
         health.status,
         health.bus_auth,
         _format_value(health.acl),
-        "proxy" if health.tls_proxy else _format_value(health.tls),
+        _format_tls(health),
         _format_value(health.route_tls),
         _format_value(health.store.engine),
         _format_value(health.store.replicas),
@@ -59,6 +59,12 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
         _format_value(health.store.lag),
         health.full_version,
     )
+
+
+def _format_tls(health: Health) -> str:
+    if health.tls_proxy:
+        return "proxy"
+    return "optional" if health.tls_optional else _format_value(health.tls)
 
 
 def select_learned(configured: Sequence[NodeReport], learned: Sequence[NodeReport]) -> list[NodeReport]:
@@ -144,8 +150,7 @@ def _node_faults(report: NodeReport) -> Iterator[str]:
         if not health.acl:
             yield f"{name}: NATS subjects are not limited to room members (acl)"
         if not health.encrypted_on_network:
-            exposed = "TLS ends at the proxy, and the node accepts cleartext from the network"
-            yield f"{name}: {exposed if health.tls_proxy else 'clients are not served over TLS'}"
+            yield f"{name}: {_describe_cleartext(health)}"
     if health.store.engine == "kv":
         if health.cluster and not health.route_tls:
             yield f"{name}: cluster routes do not use mutual TLS: set the --route-tls-* flags"
@@ -154,6 +159,14 @@ def _node_faults(report: NodeReport) -> Iterator[str]:
     yield from (f"{name}: {reason}" for reason in health.reasons)
     if health.status != "ok" and not health.reasons:
         yield f"{name}: {health.status}, no reason given"
+
+
+def _describe_cleartext(health: Health) -> str:
+    if health.tls_proxy:
+        return "TLS ends at the proxy, and the node accepts cleartext from the network"
+    if health.tls_optional:
+        return "unibus clients use TLS, but the node also accepts cleartext, which --tls auto would refuse"
+    return "clients are not served over TLS"
 
 
 def _differences(nodes: Sequence[NodeReport]) -> Iterator[str]:

@@ -11,6 +11,9 @@ from tests.support.bus import RunningBus, run_bus
 from tests.support.impostor import NODE_HOST, REMOTE_HOST
 from unibus import connect
 from unibus._errors import StartupError, TlsDowngradedError
+from unibus.client.setup.bootstrap import create_bus
+from unibus.client.setup.join import redeem_token
+from unibus.errors import UnavailableError
 from unibus.server.daemon.tls import auto
 from unibus.server.store.node_ca import CA_DIR
 
@@ -61,3 +64,36 @@ async def test_lost_key_is_not_replaced_silently(tmp_path: Path) -> None:
         (bus.data_dir / CA_DIR / "ca.key").unlink()
         with pytest.raises(StartupError, match=r"ca\.key is missing"):
             await bus.start()
+
+
+@pytest.mark.parametrize("old_node", ["another bus", "no bus", "a copy without the key"])
+async def test_address_that_leads_to_another_node_is_skipped(tmp_path: Path, old_node: str) -> None:
+    state = tmp_path / "state"
+    async with run_bus(tmp_path / "new", users=["ada"], http_host=NODE_HOST) as new:
+        async with connect(new.url, identity("ada"), state=state):
+            pass
+        if old_node == "a copy without the key":
+            await new.stop()
+            shutil.copytree(new.data_dir, tmp_path / "old", ignore=shutil.ignore_patterns(CA_DIR))
+            await new.start()
+        async with run_bus(tmp_path / "old", http_host=NODE_HOST) as old:
+            if old_node == "another bus":
+                await create_bus(old.url, identity("eve"), old.token, "eve")
+            urls = ",".join(f"http://{REMOTE_HOST}:{bus.ports[0]}" for bus in (old, new))
+            async with connect(urls, identity("ada"), state=state, timeout=15) as ada:
+                await (await ada.create_room("ops")).send("hello")
+                invite = await ada.admin.invite_user(handle="bob")
+            if old_node != "a copy without the key":
+                await redeem_token(invite, identity("bob"), None, timeout=15)
+
+
+async def test_clock_before_the_certificates_start_is_not_blamed_on_an_impostor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ensure_certificate = auto.ensure_certificate
+    monkeypatch.setattr(auto, "ensure_certificate", lambda path, hosts, now: ensure_certificate(path, hosts, now + 1e6))
+    async with run_bus(tmp_path / "data", users=["ada"], http_host=NODE_HOST) as bus:
+        with pytest.raises(UnavailableError, match=r"not yet valid.*: correct the clock") as failure:
+            async with connect(f"http://{REMOTE_HOST}:{bus.ports[0]}", identity("ada"), timeout=3):
+                pass
+        assert "impersonating" not in failure.value.message

@@ -31,6 +31,7 @@ from yarl import URL
 
 from unibus._errors import UnreachableError
 from unibus._util.addresses import try_parse_ip
+from unibus._util.connector import Connector, open_socket
 from unibus._util.proxy import proxy_for
 from unibus._util.text import sanitize, shorten
 from unibus.apps import outbound
@@ -124,7 +125,7 @@ class PushSender:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Keep connections open for the duration of the block."""
-        async with _open_session(None) as trusted, _open_session(_open_public_socket) as public:
+        async with _open_session(open_socket) as trusted, _open_session(_open_public_socket) as public:
             self._sessions = {True: trusted, False: public}
             yield
 
@@ -268,15 +269,15 @@ def is_public(host: str) -> bool:
 
 def _open_public_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     """Check the address that is really used: a name can resolve differently each time."""
-    family, kind, protocol, _, (host, *_) = address
+    *_, (host, *_) = address
     if not is_public(str(host)):
         raise PermissionError(errno.EACCES, "not a public address, unless unibus ui runs with --push-service")
-    return socket.socket(family, kind, protocol)
+    return open_socket(address)
 
 
-def _open_session(socket_factory: aiohttp.SocketFactoryType | None) -> aiohttp.ClientSession:
+def _open_session(socket_factory: aiohttp.SocketFactoryType) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(socket_factory=socket_factory),
+        connector=Connector(socket_factory=socket_factory),
         timeout=aiohttp.ClientTimeout(total=TIMEOUT),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,

@@ -16,13 +16,14 @@ from unibus.client._config.profiles import (
 from unibus.crypto.identity import Identity
 lazy from unibus.client.setup.enrollment import Enrollment, init_profile, join_profile, link_profile, recover_profile
 lazy from unibus.client.setup.node_key import confirm_node_key
-lazy from unibus.client.setup.rollback import RolledBackLog, UndoneChange, accept_rollback
+lazy from unibus.client.setup.rollback import RolledBackLog, UndoneChange, UndoneDeletion, accept_rollback
 
 __all__ = [
     "Enrollment",
     "ProfileSettings",
     "RolledBackLog",
     "UndoneChange",
+    "UndoneDeletion",
     "accept_rollback",
     "confirm_node_key",
     "current_profile_name",

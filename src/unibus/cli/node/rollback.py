@@ -14,8 +14,9 @@ from unibus.cli.users.other_profiles import find_other_profiles, skip_on_error
 from unibus.errors import InvalidInputError, UnibusError
 lazy from unibus import Profile
 lazy from unibus.apps.pager.phones.pairing import hosted_profiles
+lazy from unibus.model.directory.node_ca import ROTATION_GUIDE
 lazy from unibus.model.directory.state import RECOVERY_NAME
-lazy from unibus.profiles import RolledBackLog, UndoneChange
+lazy from unibus.profiles import RolledBackLog, UndoneChange, UndoneDeletion
 
 
 @click.group("rollback")
@@ -48,7 +49,7 @@ def accept(cli: CliContext, *, yes: bool) -> None:
     for profile in _find_other_identities(cli, failures):
         with skip_on_error(str(profile.identity), failures):
             accepted += run(unibus.profiles.accept_rollback(confirm, profile, timeout=cli.timeout))
-    result = {"accepted": bool(accepted), "logs": [asdict(log) for log in accepted or confirm.shown]}
+    result = {"accepted": bool(accepted), "logs": [_format_json(log) for log in accepted or confirm.shown]}
     if confirm.declined:
         cli.print_result(result)
         raise InvalidInputError("the rollback was not accepted; confirm it on a terminal, or pass --yes")
@@ -79,8 +80,8 @@ class _Confirmation:
         self._yes = yes
 
     async def __call__(self, logs: Sequence[RolledBackLog]) -> bool:
-        known = {(log.room_id, log.undone, log.could_return) for log in self.shown}
-        if new := [log for log in logs if (log.room_id, log.undone, log.could_return) not in known]:
+        known = set(map(_list_losses, self.shown))
+        if new := [log for log in logs if _list_losses(log) not in known]:
             self.shown += new
             self.declined = self.declined or not self._ask(new)
         return not self.declined
@@ -92,6 +93,15 @@ class _Confirmation:
             return self._yes
         with exit_on_interrupt():  # nothing else runs on the event loop, and this identity has not changed yet
             return click.confirm("Has the operator confirmed a restore, and do you accept it?", err=True)
+
+
+def _list_losses(log: RolledBackLog) -> tuple[object, ...]:
+    return log.room_id, log.undone, log.could_return, log.undeleted, log.old_node_key
+
+
+def _format_json(log: RolledBackLog) -> dict[str, object]:
+    undeleted = [asdict(deletion) | {"position": str(deletion.position)} for deletion in log.undeleted]
+    return asdict(log) | {"undeleted": undeleted}
 
 
 def _format_rotations(logs: Sequence[RolledBackLog]) -> Iterator[str]:
@@ -125,6 +135,35 @@ def _print_logs(logs: Sequence[RolledBackLog]) -> None:
     forgotten = [(name, with_global_options(_add_command(name))) for log in logs for name in log.forgotten]
     if forgotten:
         _print_section(("NO LONGER WORKS", "REPLACE WITH"), forgotten)
+    if any(log.old_node_key for log in logs):
+        _print_section(("WORKS AGAIN", "ROTATE AS IN"), [("the node's replaced key", ROTATION_GUIDE)])
+    _print_deletions(logs)
+    print_note(
+        "queues are back at the time of the backup: jobs that finished or were cancelled since then run again, and "
+        "jobs that were submitted since then are gone. this machine's workers continue as soon as you accept, so stop "
+        "them first if a job must not run"
+    )
+
+
+def _print_deletions(logs: Sequence[RolledBackLog]) -> None:
+    rows = [
+        (str(deletion.position), _label(log), with_global_options(_delete_command(log, deletion)))
+        for log in logs
+        for deletion in log.undeleted
+    ]
+    if rows:
+        _print_section(("NO LONGER DELETED", "IN", "REPEAT WITH"), rows)
+        print_note("deleting a job cancels it. a message that was sent after the backup is gone, and needs no deletion")
+    for log in logs:
+        if log.unlisted_deletions:
+            print_note(
+                sanitize(f"earlier deletions in {_label(log)} were undone too: at least {log.unlisted_deletions}")
+            )
+
+
+def _delete_command(log: RolledBackLog, deletion: UndoneDeletion) -> str:
+    command = f"unibus delete {log.room_id} {deletion.position}"
+    return f"{command} --whole-frame" if deletion.whole_frame else command
 
 
 def _print_section(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:

@@ -15,6 +15,7 @@ from unibus.cli.users.revocation import exit_if_incomplete, format_changes, form
 from unibus.errors import InvalidInputError, UnavailableError
 lazy from unibus import Client, Role, User
 lazy from unibus.client.setup.provisioning import ensure_user
+lazy from unibus.model.directory.node_ca import ROTATION_GUIDE
 
 
 @click.group("user")
@@ -147,10 +148,12 @@ def revoke(cli: CliContext, handle: str, recovery_file: Path | None) -> None:
     result = run_with_code(
         cli, recovery_file, lambda client, code: client.admin.revoke_user(handle, recovery_code=code)
     )
+    rotation = f"any backup that {result.handle} took has the node's key: rotate that key, as in {ROTATION_GUIDE}"
     cli.print_result(
-        {"revoked": result.handle, **review_fields(result)},
+        {"revoked": result.handle, "may_have_node_key": result.may_have_node_key, **review_fields(result)},
         f"revoked {result.handle}; their rooms that you are not in rotate their keys before the next message",
         f"ask the owners of those rooms to run `unibus user revoke {result.handle}` now, and to check their members",
+        *([rotation] if result.may_have_node_key else []),
         *format_rooms(result),
         *format_changes(result),
     )

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import get_args
 
@@ -154,12 +154,13 @@ class Admin:
         await self._append(
             lambda: UserRevoke(user=user.user) if self._context.directory.is_active(user.user) else None, recovery_code
         )
+        may_have_node_key = user.role in {"admin", "backup"} and self._context.directory.node_ca is not None
         if user.user == self._context.user:
-            return Revocation(user.handle)
+            return Revocation(user.handle, may_have_node_key=may_have_node_key)
         devices = self._context.directory.devices_of(user.user)
         result = await rotate_room_keys(self._context, user, devices)
         await review(self._context, result, devices)
-        return result
+        return replace(result, may_have_node_key=may_have_node_key)
 
     async def set_role(self, handle: str, role: Role, *, recovery_code: str | None = None) -> None:
         """Change a user's role on the bus. Requires the admin role.

@@ -56,6 +56,7 @@ from unibus.client._http.line import NodeCaContext
 from unibus.client._http.pages import read_pages
 from unibus.client._logs.unknown_devices import describe_unknown_device, find_unknown_devices
 from unibus.client._state.log_cache import LogCache
+from unibus.client._state.rollback_facts import collect_rollback_facts
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.nkeys import DeviceId
@@ -590,6 +591,7 @@ class LogReplica:
             if is_member:  # a former member sees only part of the log, so their sync does not show where it ends
                 self._trust_store.record_settled_revocation(log, settled_revocation)
             self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
+        self._trust_store.record_rollback_facts(log, state.head, collect_rollback_facts(state))
 
     def _warn_about_unknown_devices(self, directory: Directory) -> None:
         """Warn about each unconfirmed device of this user, once per client.

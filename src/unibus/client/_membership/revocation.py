@@ -53,6 +53,7 @@ class Revocation:
         devices: The names of the revoked devices.
         changes: What to review, grouped by log and newest first. `Devices.revoke` leaves it empty, and `revoke_user`
             lists the access that the user granted and that is still in effect.
+        may_have_node_key: The revoked user could take backups, which contain the node's own key. Rotate that key.
     """
 
     handle: str
@@ -60,6 +61,7 @@ class Revocation:
     errors: list[str] = field(default_factory=list)
     devices: tuple[str, ...] = ()
     changes: list[Change] = field(default_factory=list)
+    may_have_node_key: bool = False
 
     @property
     def complete(self) -> bool:

@@ -27,6 +27,7 @@ from unibus._util.files import replace, retry_while_shared, write_new
 from unibus._util.versions import FileFormat
 from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
 from unibus.client._state.replay_state import ReplayState, load_replay_state
+from unibus.client._state.rollback_facts import NO_FACTS, RollbackFacts, load_rollback_facts
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import InvalidInputError, KeyStoreError
@@ -79,6 +80,7 @@ class _State:
     generation: int = 0
     changed_roles: dict[str, Mapping[str, str | None]] = field(default_factory=dict)
     levels: dict[str, int] = field(default_factory=dict)
+    rollback_facts: dict[str, RollbackFacts] = field(default_factory=dict)
     known_devices: set[str] = field(default_factory=set)
     has_node_ca: bool = False
     unknown: dict[str, object] = field(default_factory=dict)
@@ -114,6 +116,8 @@ class TrustStore:
         """Whether an admin has confirmed a CA of the node. This only selects the advice in errors."""
         self.levels = state.levels
         """Each log's protocol level at its head. No entry means 1."""
+        self.rollback_facts = state.rollback_facts
+        """By log. No entry means `NO_FACTS`."""
         self.changed_roles = state.changed_roles
         """For each log, the users whose role has changed: their role at the head, or None if revoked or removed.
 
@@ -158,6 +162,12 @@ class TrustStore:
             self.levels[log] = level
             self._dirty = True
 
+    def record_rollback_facts(self, log: str, head: Head, facts: RollbackFacts) -> None:
+        """Record the facts at `head`, if that is the stored head."""
+        if head == self.heads.get(log) and facts != self.rollback_facts.get(log, NO_FACTS):
+            self.rollback_facts[log] = facts
+            self._dirty = True
+
     def accept_rollback(self, logs: Collection[str], current: TrustStore) -> None:
         """Start a new generation, in which `logs` are as `current` has verified them.
 
@@ -180,8 +190,10 @@ class TrustStore:
             self.heads.pop(log, None)
             self.changed_roles.pop(log, None)
             self.levels.pop(log, None)
+            self.rollback_facts.pop(log, None)
             if log in current.heads:
                 self.record_head(log, current.heads[log], current.changed_roles[log], current.levels[log])
+                self.record_rollback_facts(log, current.heads[log], current.rollback_facts.get(log, NO_FACTS))
 
     def record_revocation(self, revocation: int, now: float) -> None:
         """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""
@@ -315,6 +327,8 @@ class TrustStore:
             "known_devices": sorted(self.known_devices),
             "fork_evidence": self.fork_evidence.dump(),
         }
+        if rollback_facts := {log: facts for log, facts in self.rollback_facts.items() if facts != NO_FACTS}:
+            document["rollback_facts"] = rollback_facts
         if self.has_node_ca:
             document["has_node_ca"] = True
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
@@ -354,6 +368,7 @@ class TrustStore:
                 self.heads[log] = head
                 self.changed_roles[log] = other.changed_roles.get(log, {})
                 self.levels[log] = other.levels.get(log, 1)
+                self.rollback_facts[log] = other.rollback_facts.get(log, NO_FACTS)
         self.revocation = max(self.revocation, other.revocation)
         for log, revocation in other.settled_revocations.items():
             self.record_settled_revocation(log, revocation)
@@ -365,6 +380,7 @@ class TrustStore:
         self.heads = {}
         self.changed_roles = {}
         self.levels = {}
+        self.rollback_facts = {}
         self.revocation = NO_REVOCATION
         self.fork_evidence = ForkEvidence()
         self._settled_revocations = {}
@@ -445,6 +461,7 @@ def _parse_members(members: dict[str, Any]) -> _State:
             for log, roles in pop_object("changed_roles").items()
         },
         levels={log: int(str(level)) for log, level in pop_object("levels").items()},
+        rollback_facts={log: load_rollback_facts(entry) for log, entry in pop_object("rollback_facts").items()},
         known_devices=_parse_strings(members.pop("known_devices", [])),
         has_node_ca=bool(members.pop("has_node_ca", False)),
         unknown=members,

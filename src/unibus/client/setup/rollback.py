@@ -16,8 +16,10 @@ from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._logs.listing import MAX_CONCURRENT_FETCHES, report_invalid
 from unibus.client._logs.replica import LogReplica
 from unibus.client._state.log_cache import discard_cache
+from unibus.client._state.rollback_facts import NO_FACTS, RollbackFacts
 from unibus.client._state.trust_store import DEVICE_PREFIX, TrustStore
 from unibus.client.client import Client, connect
+from unibus.client.messages import Position
 from unibus.crypto.nkeys import DeviceId
 from unibus.errors import NotFoundError, UnibusError, VerificationError
 from unibus.model.directory import Directory
@@ -48,6 +50,19 @@ class UndoneChange:
 
 
 @dataclass(frozen=True, slots=True)
+class UndoneDeletion:
+    """A deletion that a rollback has lost. If the backup has the message, the message can be read, and its job runs.
+
+    Attributes:
+        position: The position of the message, or of the first message in its frame.
+        whole_frame: All messages of the frame had been deleted.
+    """
+
+    position: Position
+    whole_frame: bool
+
+
+@dataclass(frozen=True, slots=True)
 class RolledBackLog:
     """A log that no longer contains all records that this identity has verified.
 
@@ -66,6 +81,9 @@ class RolledBackLog:
         rotated: The room got a new key when the rollback was accepted.
         not_rotated: Why the room did not get a new key. None for the directory, for a room that is gone, and before the
             acceptance.
+        undeleted: The lost deletions among the room's latest 100, including those of cancelled jobs.
+        unlisted_deletions: At least this many earlier deletions were lost too.
+        old_node_key: The node is back at a key that an admin had replaced. Rotate the node's key again.
     """
 
     room_id: str | None
@@ -77,6 +95,9 @@ class RolledBackLog:
     forgotten: tuple[str, ...] = ()
     rotated: bool = False
     not_rotated: str | None = None
+    undeleted: tuple[UndoneDeletion, ...] = ()
+    unlisted_deletions: int = 0
+    old_node_key: bool = False
 
 
 async def accept_rollback(
@@ -188,7 +209,21 @@ def _find_rolled_back(trusted: TrustStore, replica: LogReplica) -> Iterator[tupl
             yield log, RolledBackLog(room, name, head.sequence, 0, (), could_return)
         elif state.head_at(head.sequence) != head:
             undone = tuple(_find_undone(previous_roles, state, replica.directory))
-            yield log, RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return, forgotten)
+            item = RolledBackLog(room, name, head.sequence, state.head.sequence, undone, could_return, forgotten)
+            yield log, _add_undone_facts(item, trusted.rollback_facts.get(log, NO_FACTS), state)
+
+
+def _add_undone_facts(log: RolledBackLog, facts: RollbackFacts, state: Directory | VerifiedRoom) -> RolledBackLog:
+    if isinstance(state, Directory):
+        return replace(log, old_node_key=state.node_ca in facts.replaced_cas)
+    remaining = set(state.deletions.positions)
+    undeleted = tuple(
+        UndoneDeletion(Position(number, offset or 0), whole_frame=offset is None)
+        for number, offset in facts.deletions
+        if (number, offset) not in remaining and (number, None) not in remaining
+    )
+    unlisted = facts.deletion_count - len(facts.deletions) - state.deletions.count
+    return replace(log, undeleted=undeleted, unlisted_deletions=max(0, unlisted))
 
 
 def _describe(user: str, directory: Directory) -> str:

@@ -32,7 +32,7 @@ from unibus.model.bodies import (
     UserRole,
 )
 from unibus.model.directory.hosting import apply_note, apply_rekey
-from unibus.model.directory.node_ca import read_ca_note
+from unibus.model.directory.node_ca import apply_ca_note
 from unibus.model.directory.rules import check_directory_record
 from unibus.model.directory.state import (
     FIRST_DEVICE_NAME,
@@ -94,7 +94,7 @@ class Directory(DirectoryState):
                 self.invites[key] = replace(self.invites[key], withdrawn=True)
             case LogNote() as body:
                 apply_note(self, self.devices[record.device], body)
-                self.node_ca = read_ca_note(self, record) or self.node_ca
+                apply_ca_note(self, record)
             case LogUpgrade(level=level):
                 self.level = level
                 self._level_raised_by = self.handle_of(self.user_of(record.device))

@@ -9,6 +9,7 @@ from unibus.model.records import Record
 
 CONFIRM_ADVICE = "an admin must run `unibus node-key confirm DIGEST`, with the digest from the node's log"
 """This advice never contains the digest, because whoever can forge a node's response would then choose the digest."""
+ROTATION_GUIDE = "docs/how-to/encryption.md#rotate-the-key"
 _NAME = "node-ca"
 _DIGEST_BYTES = 32
 
@@ -30,3 +31,12 @@ def read_ca_note(state: DirectoryState, record: Record) -> str | None:
         return None
     digest = unb64u(note.data)
     return digest.hex() if len(digest) == _DIGEST_BYTES else None
+
+
+def apply_ca_note(state: DirectoryState, record: Record) -> None:
+    """Make the CA that a valid record confirms the current one. Any other record changes nothing."""
+    digest = read_ca_note(state, record)
+    if digest not in {None, state.node_ca}:
+        if state.node_ca is not None:
+            state.replaced_cas.append(state.node_ca)
+        state.node_ca = digest

@@ -155,6 +155,8 @@ class DirectoryState:
         self.level = 1
         self.node_ca: str | None = None
         """The digest of the node's own CA, from the latest note with which an admin confirmed one."""
+        self.replaced_cas: list[str] = []
+        """The digests from the earlier notes."""
         self._level_raised_by = ""  # a handle
         self.users: dict[str, UserEntry] = {}
         self.invites: dict[str, InviteEntry] = {}

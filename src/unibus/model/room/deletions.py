@@ -23,6 +23,7 @@ class Deletions:
     """
 
     count: int = 0
+    positions: list[tuple[int, int | None]] = field(default_factory=list)  # each record's frame number and offset
     _frames: dict[str, set[str]] = field(default_factory=dict)  # by sender: the ids of whole frames
     _places: dict[str, set[bytes]] = field(default_factory=dict)  # by sender: the session and counter of whole frames
     _offsets: dict[tuple[str, str], set[int]] = field(default_factory=dict)  # by sender and frame id
@@ -36,6 +37,7 @@ class Deletions:
     def add(self, body: RoomDelete, signer: DeviceId) -> None:
         """Apply a valid record."""
         self.count += 1
+        self.positions.append((body.number, body.offset))
         if body.offset is None:
             self._frames.setdefault(body.sender, set()).add(body.frame)
             self._places.setdefault(body.sender, set()).add(_place(unb64u(body.session), body.counter))

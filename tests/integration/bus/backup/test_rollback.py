@@ -378,6 +378,41 @@ async def test_listed_commands_take_back_the_access_that_a_restore_returned(bus:
             pass
 
 
+async def test_deletions_that_a_restore_undid_are_listed_with_a_note_on_queues(bus: Scenario) -> None:
+    await bus.send(range(3))
+    await asyncio.gather(bus.ops.send_nowait("3"), bus.ops.send_nowait("4"))  # in one frame
+    messages = await bus.ops.history()
+    await messages[0].delete()
+    await bus.ada.admin.backup(bus.directory / "backup")
+    await messages[1].delete()
+    await messages[4].delete()
+    await bus.restore_backup()
+
+    ada = CliUser(bus.directory, bus.node.url)
+    declined = await asyncio.to_thread(ada.run, "--identity", "ada.nk", "rollback", "accept")
+    assert "jobs that finished or were cancelled since then run again" in declined.err
+    rows = declined.out.split("NO LONGER DELETED")[1].splitlines()[1:]
+    assert [row.split()[0] for row in rows] == [str(messages[1].position), str(messages[4].position)]
+
+    await accept_rollback(agree, bus.profile("ada"))
+    for row in rows:
+        await asyncio.to_thread(ada.run_ok, *row.partition("  unibus ")[2].split(), "--yes")
+    history = await asyncio.to_thread(ada.run_json, "--identity", "ada.nk", "tail", "ops", "--no-follow")
+    assert [message["text"] for message in history] == ["2", "3"]
+
+
+async def test_deletions_beyond_the_listed_ones_are_counted(bus: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("unibus.client._state.rollback_facts.MAX_DELETIONS", 1)
+    await bus.send(range(3))
+    await bus.ada.admin.backup(bus.directory / "backup")
+    for message in await bus.ops.history():
+        await message.delete()
+    await bus.restore_backup()
+    (log,) = await accept_rollback(agree, bus.profile("ada"))
+    assert [deletion.position for deletion in log.undeleted] == [message.position]
+    assert log.unlisted_deletions == 2
+
+
 async def test_own_devices_and_recovery_code_that_a_restore_forgot_are_listed(bus: Scenario) -> None:
     await bus.ada.admin.backup(bus.directory / "backup")
     await bus.ada.devices.add("tablet", identity("ada's tablet"))

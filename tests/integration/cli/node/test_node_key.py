@@ -16,12 +16,14 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.support.advice import advised, follow
+from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
 from tests.support.cli import CliUser, CommandResult
 from tests.support.impostor import NODE_HOST, REMOTE_HOST, fetch_directory, intercept, load_node_ca
 from tests.support.internals import context_of
 from tests.support.paths import ROOT
 from tests.support.polling import eventually
+from tests.support.restore import restore_backdated
 from unibus import connect, retry_outages
 from unibus.apps.ui.public.server_health import ServerHealth
 from unibus.client._nats import manager
@@ -32,6 +34,7 @@ from unibus.server.daemon.tls.node_ca import NodeCa
 from unibus.server.store.node_ca import CA_DIR
 
 GUIDE = ROOT / "docs/how-to/encryption.md"
+ROTATION = "docs/how-to/encryption.md#rotate-the-key"
 UNCONFIRMED = "no admin has confirmed the key"
 
 
@@ -225,3 +228,28 @@ async def test_programs_wait_for_the_confirmation_and_log_the_new_cause(
         monkeypatch.undo()
         await site.run("node-key", "confirm")
     assert len((await site.run("--json", "tail", "ops", "--no-follow")).json) == 4
+
+
+async def test_restore_that_brings_back_a_replaced_key_is_reported(site: Site) -> None:
+    async def restore(backup: str) -> str:
+        await site.bus.stop()
+        shutil.rmtree(site.bus.data_dir)
+        await restore_backdated(site.admin.home / backup, site.bus.data_dir)
+        await site.bus.start()
+        return (await site.run("rollback", "accept", "--yes")).out
+
+    await site.run("backup", "before")
+    await site.replace_key()
+    await site.run("node-key", "confirm")
+    await site.run("backup", "after")
+    await site.run("user", "invite")
+    assert ROTATION not in await restore("after")
+    assert ROTATION in await restore("before")
+
+
+async def test_revoking_a_user_who_could_take_backups_advises_a_rotation(site: Site) -> None:
+    async with connect(site.bus.url, site.admin.identity) as client:
+        for role in ("admin", "backup", "member"):
+            await client.admin.add_user(role, identity(role).card(), role)
+    for role, is_advised in (("admin", True), ("backup", True), ("member", False)):
+        assert (ROTATION in (await site.run("user", "revoke", role)).out) == is_advised

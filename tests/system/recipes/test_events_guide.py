@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 from examples.events import outbox
@@ -23,11 +24,12 @@ from unibus.testing import TemporaryBus
 
 PROGRAMS = ROOT / "examples/events"
 GUIDE = (ROOT / "docs/how-to/events.md").read_text()
-USERS = ("shop", "warehouse")
+USERS = ("shop", "billing", "warehouse")
+TABLES = {"billing.db": "invoices", "warehouse.db": "picks"}
 
 
 class Supervisor:
-    """Starts each program again whenever it has ended, as a service manager does."""
+    """Restarts each program that has ended, as a service manager does, and always without a state file."""
 
     def __init__(self, user: CliUser) -> None:
         self._user = user
@@ -35,10 +37,12 @@ class Supervisor:
         self.log = user.home / "programs.log"
 
     def start(self, name: str) -> None:
+        """Start the program that is named by the first word."""
+        environment = self._user.environment | {"UNIBUS_STATE": f"{mkdtemp(dir=self._user.home)}/state"}
         with self.log.open("ab") as log:
-            command = [sys.executable, PROGRAMS / f"{name}.py"]
+            command = [sys.executable, PROGRAMS / f"{name.split(maxsplit=1)[0]}.py"]
             self._processes[name] = subprocess.Popen(
-                command, cwd=self._user.home, env=self._user.environment, stdout=log, stderr=log
+                command, cwd=self._user.home, env=environment, stdout=log, stderr=log
             )
 
     def kill(self, name: str) -> None:
@@ -91,8 +95,8 @@ def test_each_event_is_applied_once_and_in_order(
 ) -> None:
     numbers = iter(range(count))
 
-    def list_picks() -> list[object]:
-        return query("warehouse.db", "SELECT order_number FROM picks ORDER BY rowid")
+    def list_applied(database: str = "warehouse.db") -> list[object]:
+        return query(database, f"SELECT order_number FROM {TABLES[database]} ORDER BY rowid")  # noqa: S608 - our own name
 
     def place_orders() -> None:
         with closing(outbox.open_shop()) as db:
@@ -100,20 +104,21 @@ def test_each_event_is_applied_once_and_in_order(
                 outbox.place_order(db, next(numbers), 250)
 
     def start_next_orders() -> None:
-        """Return as soon as the first of some new orders has been applied."""
-        applied = len(list_picks())
+        """Return as soon as the warehouse has applied a further order."""
+        applied = len(list_applied())
         place_orders()
-        programs.wait_until(lambda: len(list_picks()) > applied)
+        programs.wait_until(lambda: len(list_applied()) > applied)
 
     with closing(Supervisor(developer)) as programs:
         place_orders()
-        programs.start("outbox")
-        programs.start("warehouse")
-        programs.wait_until(list_picks)
+        for name in ("outbox", "warehouse", "billing", "billing standby"):
+            programs.start(name)
+        programs.wait_until(lambda: all(map(list_applied, TABLES)))
         programs.kill("outbox")
 
         start_next_orders()
         programs.kill("warehouse")
+        programs.kill("billing")
         bus.room.send(bus.room.history(1)[0].data)  # a repeat after its key's hour
         bus.room.send("poison")
 
@@ -123,14 +128,18 @@ def test_each_event_is_applied_once_and_in_order(
         place_orders()
         bus.start()
 
-        fault = f"AFTER INSERT ON picks WHEN new.order_number = {count - 3} BEGIN SELECT raise(FAIL, 'outage'); END"
-        query("warehouse.db", f"CREATE TRIGGER fault {fault}")
+        for database, table in TABLES.items():
+            fault = f"WHEN new.order_number = {count - 3} BEGIN SELECT raise(FAIL, 'no {table}'); END"
+            query(database, f"CREATE TRIGGER fault BEFORE INSERT ON {table} {fault}")
         place_orders()
-        programs.wait_until(lambda: "IntegrityError: outage" in programs.log.read_text())
-        query("warehouse.db", "DROP TRIGGER fault")
-        programs.wait_until(lambda: count - 1 in list_picks())
+        programs.wait_until(lambda: all(f"Error: no {table}" in programs.log.read_text() for table in TABLES.values()))
+        for database in TABLES:
+            query(database, "DROP TRIGGER fault")
+        programs.wait_until(lambda: all(count - 1 in list_applied(database) for database in TABLES))
 
-    assert list_picks() == list(range(count))
+    assert list_applied("billing.db") == list_applied("warehouse.db") == list(range(count))
+    (show,) = re.findall(r"unibus queue show .*", GUIDE)
+    assert re.search(r"failed .* poison", developer.finish(developer.start("-c", show)).out)
     assert query("warehouse.db", "SELECT payload FROM rejected") == [b"poison"]
     assert sum(message.idempotency_key is not None for message in bus.room.history(2 * count)) == count
 

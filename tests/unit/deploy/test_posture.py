@@ -75,7 +75,7 @@ def test_healthy_cluster_has_no_faults() -> None:
         (
             node("c", tls=False, tls_optional=True),
             [
-                "c: unibus clients use TLS, but the node also accepts cleartext, which --tls auto would refuse",
+                "c: other machines use TLS, but the node also accepts cleartext, which --tls auto would refuse",
                 "c: tls is no, but most nodes have yes",
             ],
         ),

@@ -165,7 +165,7 @@ def _describe_cleartext(health: Health) -> str:
     if health.tls_proxy:
         return "TLS ends at the proxy, and the node accepts cleartext from the network"
     if health.tls_optional:
-        return "unibus clients use TLS, but the node also accepts cleartext, which --tls auto would refuse"
+        return "other machines use TLS, but the node also accepts cleartext, which --tls auto would refuse"
     return "clients are not served over TLS"
 
 

@@ -495,7 +495,12 @@ class Room:
         self._messages_per_frame = measure_messages_per_frame(page)
         return page
 
-    async def latest(self, *, on_rejected: Callable[[RejectedFrame], None] | None = None) -> dict[str, Message]:
+    async def latest(
+        self,
+        *,
+        on_rejected: Callable[[RejectedFrame], None] | None = None,
+        on_unknown: Callable[[str], None] | None = None,
+    ) -> dict[str, Message]:
         """Fetch each current member's most recent message, however old it is. Provisional.
 
         A member is left out if their last frame has expired or predates your access. For a queue's worker, the room is
@@ -503,12 +508,15 @@ class Room:
 
         Args:
             on_rejected: Called for each invalid frame. The default logs a warning.
+            on_unknown: Called with the handle of each worker who is left out because that search has given up after
+                100,000 messages. The worker may have an older message. The default logs a warning.
 
         Returns:
             The messages by handle, oldest first. Compare the keys with `members` to find the members without a message.
         """
         read_history = partial(self.history, on_rejected=on_rejected, max_bytes=8 * 2**20)
-        return await LatestReader(self._context, self.id, self, read_history, on_rejected or log_rejection).read()
+        reader = LatestReader(self._context, self.id, self, read_history, on_rejected or log_rejection, on_unknown)
+        return await reader.read()
 
     async def frame_messages(self, position: Position | str) -> list[Message]:
         """Fetch the messages that are stored in one frame, because they were sent together.

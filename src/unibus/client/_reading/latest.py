@@ -4,6 +4,7 @@ These frames skip most of their sessions, so they get no checks of order or comp
 copy of the replay state: if they were recorded, another reader would reject the skipped frames as reordered.
 """
 
+import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from copy import copy, deepcopy
@@ -35,6 +36,8 @@ _MAX_SEARCHED_MESSAGES = 100_000  # in all pages, or one worker without messages
 _GROWTH = 8
 _MAX_PAGES = 2 * MAX_ROOM_MEMBERS  # a page covers at least one member, and members may be added meanwhile
 
+log = logging.getLogger("unibus.client")
+
 
 class LatestReader:
     """Serves one call of `Room.latest`. Messages are replied to and deleted through `source`."""
@@ -46,6 +49,7 @@ class LatestReader:
         source: MessageRoom,
         read_history: Callable[[int, Position | None], Awaitable[list[Message]]],
         on_rejected: Callable[[RejectedFrame], None],
+        on_unknown: Callable[[str], None] | None,
     ) -> None:
         self._api = context.api
         self._replica = context.replica
@@ -53,6 +57,7 @@ class LatestReader:
         self._source = source
         self._read_history = read_history
         self._on_rejected = on_rejected
+        self._on_unknown = on_unknown or self._log_unknown
         replay_state = deepcopy(context.flusher.trust_store.get_replay_state(room))
         self._decryptor = FrameDecryptor(context, room, FrameValidator(replay_state))
         self._checkpoint = NO_CHECKPOINT
@@ -81,14 +86,21 @@ class LatestReader:
         before = max(missing.values(), default=None)
         limit = 1  # a larger page is filled by reading further back, past any number of events
         searched = 0
-        while missing and searched < _MAX_SEARCHED_MESSAGES and (page := await self._read_history(limit, before)):
+        while missing and (page := await self._read_history(limit, before)):
             searched += len(page)
             for message in reversed(page):
                 if missing.pop(message.handle, None) is not None:
                     messages[message.handle] = message
+            if searched >= _MAX_SEARCHED_MESSAGES:
+                for handle in sorted(missing):
+                    self._on_unknown(handle)
+                break
             before = min(page[0].position, max(missing.values(), default=page[0].position))
             limit = min(limit * _GROWTH, _MAX_PAGE_MESSAGES)
         return messages
+
+    def _log_unknown(self, handle: str) -> None:
+        log.warning("the latest message of %s in room %s is unknown: it is too far back to search", handle, self._room)
 
     def _is_member(self, user: str) -> bool:
         return self._replica.rooms[self._room].role(user, self._replica.directory) is not None

@@ -80,9 +80,11 @@ async def test_queue_events_do_not_hide_a_workers_report(rooms: Rooms, monkeypat
     assert list((await read_latest(ada)).items()) == [("bob", "healthy"), ("ada", "19")]
 
     await bob.queue("q").enqueue("a hidden message", delay=3600)
-    assert (await read_latest(ada))["bob"] == "healthy"
+    assert (await ada.latest(on_unknown=pytest.fail))["bob"].text == "healthy"
     monkeypatch.setattr("unibus.client._reading.latest._MAX_SEARCHED_MESSAGES", 5)
-    assert list(await read_latest(ada)) == ["ada"]
+    unknown: list[str] = []
+    assert list(await ada.latest(on_unknown=unknown.append)) == ["ada"]
+    assert unknown == ["bob", "eve"]
 
 
 async def test_other_readers_lose_nothing(rooms: Rooms) -> None:

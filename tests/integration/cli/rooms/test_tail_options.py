@@ -5,6 +5,8 @@ import pty
 import re
 import socket
 import subprocess
+import sys
+from pathlib import Path
 
 import click
 import pytest
@@ -125,6 +127,21 @@ def test_latest_lists_every_added_member(ada: CliUser, room: str, add_user: User
     assert lines == ["no message found from db1", "no message found from db2"]
     assert ada.run_ok("tail", room, "--latest", "--raw") == "new\n"
     assert "cannot be combined" in ada.run_error("tail", room, "--latest", "--durable", "name", status=2)
+
+
+def test_latest_says_when_its_search_gives_up(ada: CliUser, room: str, add_user: UserFactory) -> None:
+    shop = add_user("shop")
+    ada.run_ok("room", "add", room, "shop")
+    shop.run_ok("send", room, "too far back")
+    ada.run_ok("send", room, "later")
+    shop.run_ok("queue", "submit", room, "--queue=q", "--no-wait", "--delay=1h", "hidden like a worker's event")
+    program = (
+        "from unibus.client._reading import latest; latest._MAX_SEARCHED_MESSAGES = 1; "
+        "from unibus.cli.start import command; command()"
+    )
+    python = CliUser(ada.home, ada.environment["UNIBUS_URL"], program=Path(sys.executable))
+    *_, last = python.run_ok("-c", program, "tail", room, "--latest").splitlines()
+    assert last == "unknown for shop: any message is too far back to search"
 
 
 def test_latest_expects_no_message_from_a_reader(ada: CliUser, room: str, add_user: UserFactory) -> None:

@@ -108,6 +108,7 @@ async def _list_latest(call: Call, params: _LatestCursor) -> LatestView | None:
         revision=latest.revision,
         members=[handle for handle, role in roles.items() if role != "reader"],
         owners=[handle for handle, role in roles.items() if role == "owner"],
+        unknown=sorted(latest.unknown),
         reports=[],
         as_of=behind_since or time.time(),
         behind=behind_since is not None,

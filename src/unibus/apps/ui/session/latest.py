@@ -24,6 +24,7 @@ class LatestMessages:
 
     Attributes:
         messages: By handle, including deleted ones. They are complete only after `refresh` has returned True.
+        unknown: The members whose messages, if they have any, were too far back to search.
         load_id: Changes whenever `messages` has changed in another way than through `add`.
         revision: Counts the changes of `messages`.
         position: That of the last message that the room's reader has delivered.
@@ -31,6 +32,7 @@ class LatestMessages:
 
     def __init__(self, room: Room, on_rejected: Callable[[RejectedFrame], None]) -> None:
         self.messages: dict[str, Message] = {}
+        self.unknown: set[str] = set()
         self.load_id = ""
         self.revision = 0
         self.position = START
@@ -96,7 +98,8 @@ class LatestMessages:
         self._idle_timer = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self.clear)
 
     async def _load(self) -> None:
-        latest = await self._room.latest(on_rejected=self._on_rejected)
+        self.unknown = set()
+        latest = await self._room.latest(on_rejected=self._on_rejected, on_unknown=self.unknown.add)
         for message in latest.values():
             self._keep(message)
         self._loaded_at = time.time()

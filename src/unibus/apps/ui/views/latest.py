@@ -73,6 +73,7 @@ class LatestView(View):
         revision: What the page sends as `after` next time.
         members: The handles of all members who can send.
         owners: Those among `members` who own the room.
+        unknown: Those among `members` who may have a message, even if they have no report.
         as_of: The time up to which all messages are known, by this machine's clock.
         behind: Whether the interface is still reading older messages, so that `as_of` stands still.
     """
@@ -81,6 +82,7 @@ class LatestView(View):
     revision: int
     members: list[str]
     owners: list[str]
+    unknown: list[str]
     reports: list[ReportView]
     as_of: float
     behind: bool

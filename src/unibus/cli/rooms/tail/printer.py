@@ -95,7 +95,8 @@ class Printer:
         """Print each member's latest message, and then the members who can send but have no message."""
         prefix = self._selection.prefix(room)
         self.note_new_hosts(room)
-        latest = await room.latest(on_rejected=partial(report_rejected, prefix))
+        unknown: set[str] = set()
+        latest = await room.latest(on_rejected=partial(report_rejected, prefix), on_unknown=unknown.add)
         for message in latest.values():
             self._write(room, message, with_date=True)
         origin = {"room": room.name, "room_id": room.id} if self._selection.is_several else {}
@@ -103,7 +104,10 @@ class Printer:
         writers = {handle for handle, role in room.members.items() if role != "reader"}
         for handle in sorted(writers - latest.keys()):
             if self._as_json:
-                print_json({**origin, "position": None, "sent_at": None, "handle": handle})
+                mark = {"unknown": True} if handle in unknown else {}
+                print_json({**origin, "position": None, "sent_at": None, "handle": handle, **mark})
+            elif handle in unknown:
+                print_text(f"{prefix}unknown for {handle}: any message is too far back to search")
             else:
                 print_text(f"{prefix}no message found from {handle}")
 

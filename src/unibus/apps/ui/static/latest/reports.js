@@ -28,6 +28,7 @@ class Reports {
   error = null;
 
   #owners = new Set();
+  #unknown = new Set();
   #reports = new Map();
   #samples = new Map();
   #cursor = {};
@@ -38,9 +39,14 @@ class Reports {
     return !this.error && Math.abs(Date.now() - this.#receivedAt) < MAX_AGE_MS;
   }
 
-  /** Return a member's `report`, if there is one, the `samples` of their messages, oldest first, and `isOwner`. */
+  /** Return a member's `report`, if any, the `samples` of their messages, oldest first, `isOwner` and `isUnknown`. */
   get(handle) {
-    return { report: this.#reports.get(handle), samples: this.#samples.get(handle), isOwner: this.#owners.has(handle) };
+    return {
+      report: this.#reports.get(handle),
+      samples: this.#samples.get(handle),
+      isOwner: this.#owners.has(handle),
+      isUnknown: this.#unknown.has(handle),
+    };
   }
 
   /** Forget the content of deleted messages. Their time stays, since it still shows when the sender was last heard. */
@@ -77,7 +83,7 @@ class Reports {
     }
   }
 
-  #apply({ load, revision, members, owners, reports, as_of, behind }) {
+  #apply({ load, revision, members, owners, unknown, reports, as_of, behind }) {
     if (load !== this.#cursor.load) this.#reports.clear();
     for (const report of reports) {
       this.#reports.set(report.handle, report);
@@ -87,6 +93,7 @@ class Reports {
     }
     this.members = members;
     this.#owners = new Set(owners);
+    this.#unknown = new Set(unknown);
     this.asOf = as_of;
     this.isBehind = behind;
     this.#cursor = { load, after: revision };

@@ -94,7 +94,8 @@ export const LatestTable = memo(({ rows, filter, asOf, limit, me, sort, onSort, 
   const byHandle = new Map(rows.map((row) => [row.handle, row]));
   function toRow(handle) {
     const row = byHandle.get(handle);
-    const absence = row ? "No message" : "Cannot send";
+    const noReport = row?.isUnknown ? "No recent message" : "No message";
+    const absence = row ? noReport : "Cannot send";
     const age = row?.report ? formatAge(asOf - row.report.at) : absence;
     const isSilent = Boolean(row && measureSilence(row, asOf, limit));
     return html`<${Row} key=${handle} handle=${handle} ...${row} age=${age} isSilent=${isSilent}

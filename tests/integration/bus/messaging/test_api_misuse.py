@@ -247,9 +247,7 @@ async def test_invalid_media_type_is_rejected_before_reading(endpoint: BusEndpoi
         assert stream.tell() == 0
 
 
-async def test_an_exception_logs_the_loss_of_queued_messages(
-    endpoint: BusEndpoint, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_an_exception_loses_no_queued_message(endpoint: BusEndpoint, caplog: pytest.LogCaptureFixture) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
@@ -258,10 +256,11 @@ async def test_an_exception_logs_the_loss_of_queued_messages(
     assert not caplog.records
     with suppress(LookupError):
         async with endpoint.connect_as("ada") as ada:
-            (await ada.room(room.id)).send_nowait("too late")
+            (await ada.room(room.id)).send_nowait("last words")
             raise LookupError
-    [record] = (record for record in caplog.records if record.name == "unibus.client")
-    assert room.id in record.getMessage()
+    assert not caplog.records
+    async with endpoint.connect_as("ada") as ada:
+        assert [message.text for message in await (await ada.room(room.id)).history()] == ["in time", "last words"]
 
 
 async def test_abandoned_iterators_log_nothing(endpoint: BusEndpoint, caplog: pytest.LogCaptureFixture) -> None:

@@ -166,7 +166,6 @@ async def story(node: RunningBus, tmp_path: Path) -> AsyncIterator[Story]:
         ada.run_ok("room", "create", "ops")
         ada.run_ok("room", "add", "ops", "bob")
         assert ada.run("recovery", "new", "--file", "code").status == 0
-        ada.is_forked = False  # aiohttp reads SSL_CERT_FILE when it is imported
         bob = await stack.enter_async_context(node.connect_as("bob"))
         while True:
             assert caddy.returncode is None

@@ -46,7 +46,7 @@ CHAT = """
     GET ~messages/id/answer-problem; GET ~latest; GET status; GET journal; GET phones/activity;
     GET phones; POST phones/unpair; GET announcements; POST announcements/dismiss; POST preferences/dismiss_restore;
     POST ~messages/id/acknowledge/position; POST ~messages/id/deny/position; POST ~notifications/snooze;
-    GET ~jobs; POST ~jobs/retry; POST ~jobs/cancel; POST ~jobs/dismiss
+    GET ~jobs; POST ~jobs/retry; POST ~jobs/cancel; POST ~jobs/dismiss; POST invites/is_own
 """.replace("~", "rooms/room/")
 
 
@@ -205,11 +205,12 @@ async def test_thief_cannot_do_more_through_them(ui: Interface, phone: ClientSes
     state = await wait_phase(phone, "ready")
     assert ([item["id"] for item in state["invitations"]], state["new_devices"]) == ([direct.id], [])
     assert (local["me"]["admin"], state["me"]["admin"], bus.url in json.dumps(state)) == (True, False, False)
+    assert state["outbox"] is None
     # A new member of the state reaches phones, so it must be checked.
     assert set(state) == {
         *("phase", "version", "theme", "error", "warnings", "linking", "bus", "me", "last_room", "directory"),
         *("verified", "transfers", "rooms", "invitations", "new_devices", "outage", "next_notice", "withdrawn_notices"),
-        *("problems", "waiting", "hosts", "own_host", "announcements", "has_gateway", "restored_from"),
+        *("problems", "waiting", "hosts", "own_host", "announcements", "has_gateway", "restored_from", "outbox"),
     }
     for answer in ("accept", "decline"):
         assert await status(phone, "POST", f"/api/invitations/{trap.id}/{answer}") == 404

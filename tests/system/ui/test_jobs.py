@@ -68,6 +68,7 @@ async def test_jobs_view(
         await press(row(page, "tea"), "Retry")
         await expect(row(page, "tea")).to_contain_text("waiting")
         await press(row(page, "piano"), "Cancel")
+        await expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Keep the job", "Delete the job"])
         await submit(page, "Delete the job")
         await expect(row(page, "piano")).to_have_count(0)
         await press(page, "Retry 3 failed")

@@ -133,7 +133,7 @@ export function NameField({ name, hint, ...props }) {
 }
 
 /** A form that passes its values to `action`, and shows progress and errors. */
-export function Form({ action, submit, danger, onCancel, children }) {
+export function Form({ action, submit, dismiss = submit ? "Cancel" : "Close", danger, onCancel, children }) {
   const [status, setStatus] = useState({});
   async function onSubmit(event) {
     event.preventDefault();
@@ -152,7 +152,7 @@ export function Form({ action, submit, danger, onCancel, children }) {
       <div class="form-foot">
         <${ErrorText} error=${status.error} />
         <div class="form-actions">
-          ${onCancel && html`<button type="button" class="quiet" onClick=${onCancel}>${submit ? "Cancel" : "Close"}</button>`}
+          ${onCancel && html`<button type="button" class="quiet" onClick=${onCancel}>${dismiss}</button>`}
           ${submit && html`<button class=${danger ? "danger" : ""} aria-busy=${status.busy}>${submit}</button>`}
         </div>
       </div>
@@ -162,7 +162,7 @@ export function Form({ action, submit, danger, onCancel, children }) {
 /**
  * Open a modal form, which closes when `action` succeeds. If the user closes it instead, `onDismiss` is called.
  * Returns a function that closes it as finished.
- * @param {{title: string, body: unknown, submit?: string, danger?: boolean,
+ * @param {{title: string, body: unknown, submit?: string, dismiss?: string, danger?: boolean,
  *   action?: Function, onDismiss?: Function}} options
  */
 export function openDialog({ title, body, action, onDismiss, ...form }) {

@@ -1,5 +1,5 @@
 // The Jobs view's table of unfinished jobs. See `JobView` in views/jobs.py.
-import { Badge, confirmDanger, html, showFailure, Table } from "../common/components.js";
+import { Badge, html, openDialog, showFailure, Table } from "../common/components.js";
 import { formatDateTime, formatDuration, plural } from "../common/format.js";
 
 export const STATES = {
@@ -21,12 +21,14 @@ function JobRow({ room, job, asOf, act }) {
   const age = formatDuration(Math.max(0, asOf - (job.retried_at ?? Math.max(job.stored_at, job.due_at ?? 0))));
   const target = { job: job.id, position: job.position };
   const cancel = () =>
-    confirmDanger(
-      "Cancel this job?",
-      "The job and its attachment are deleted for everyone. If the job is running, it is interrupted.",
-      "Delete the job",
-      () => act("cancel", target),
-    );
+    openDialog({
+      title: "Cancel this job?",
+      body: html`<p>The job and its attachment are deleted for everyone. If the job is running, it is interrupted.</p>`,
+      dismiss: "Keep the job",
+      submit: "Delete the job",
+      danger: true,
+      action: () => act("cancel", target),
+    });
   return html`
     <tr>
       <td><${Badge} tone=${tone}>${label}<//></td>

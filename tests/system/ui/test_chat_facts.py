@@ -3,6 +3,7 @@
 import pytest
 from playwright.async_api import expect
 
+from tests.support.builders import identity
 from tests.support.bus import RunningBus
 from tests.system.ui.pages import Chat, bodies, check_variants, composer, press, say, see, submit, visit
 
@@ -59,6 +60,17 @@ async def test_writing_to_someone_who_has_left_is_refused(chat: Chat, node: Runn
         await say(page, "again")
         await expect(bodies(page)).to_have_text(["again"])
         assert [message.text for message in await (await bob.direct("ada")).history(5)] == ["again"]
+
+
+async def test_no_new_conversation_is_offered_with_a_revoked_user(chat: Chat, node: RunningBus) -> None:
+    page, _ = chat
+    async with node.connect_as("ada") as ada:
+        await ada.admin.add_user("eve", identity("eve").card())
+        await ada.direct("eve")
+        await visit(page, "@eve")
+        await ada.admin.revoke_user("eve")
+    await check_variants(page, "direct-revoked", "An admin has revoked eve")
+    await expect(page.get_by_role("button", name="Start a new one")).to_have_count(0)
 
 
 async def test_enter_searches_again(chat: Chat) -> None:

@@ -1,8 +1,8 @@
 // A room's chat: timeline, composer, file drop and search.
 import { useCallback, useEffect, useState } from "preact/hooks";
 import { post, useResource } from "../common/api.js";
-import { Empty, html, Icon, IconButton, Panel, showFailure, useWindowEvent } from "../common/components.js";
-import { openDirectRoom } from "../rooms/direct.js";
+import { Empty, html, Icon, IconButton, Panel, useWindowEvent } from "../common/components.js";
+import { Abandoned } from "../rooms/direct.js";
 import { RoomHeader } from "../rooms/header.js";
 import { RoomDetails } from "../rooms/room.js";
 import { Composer } from "./composer.js";
@@ -14,14 +14,10 @@ import { Timeline } from "./timeline.js";
 
 const PANEL_COVERS_TIMELINE = matchMedia("(width < 1100px)"); // as in styles/narrow.css
 
-const Abandoned = ({ handle }) => html`
-  <span>${handle} is no longer in this conversation, and would not get your messages.</span>
-  <button class="quiet" onClick=${() => openDirectRoom(handle).catch(showFailure)}>Start a new one</button>`;
-
-function readOnlyReason(room) {
+function readOnlyReason(state, room) {
   if (!room.role) return "You are no longer a member of this room. You cannot read new messages.";
   if (room.archived) return "This room is archived. Its history stays readable.";
-  if (room.abandoned) return html`<${Abandoned} handle=${room.name.slice(1)} />`;
+  if (room.abandoned) return html`<${Abandoned} state=${state} handle=${room.name.slice(1)} />`;
   return room.role === "reader" && "You can read this room. Ask an owner if you need to write.";
 }
 
@@ -34,7 +30,7 @@ export function Chat({ state, room, target, topic, onView }) {
   const [files, setFiles] = useDraftFiles(room.id);
   const [dragging, setDragging] = useState(false);
   const changes = useResource(`rooms/${room.id}/changes`, `${room.head} ${state.directory} ${!state.error}`);
-  const readOnly = readOnlyReason(room);
+  const readOnly = readOnlyReason(state, room);
   const toggle = (name) => ({ "aria-expanded": panel === name, onClick: () => setPanel(panel === name ? null : name) });
 
   function onSend(content, parent = reply) {

@@ -1,7 +1,7 @@
-// Starting a direct message.
+// Starting a direct message, and what is left once the other user has gone.
 import { useState } from "preact/hooks";
 import { post, useResource } from "../common/api.js";
-import { html, Loaded, openDialog, Select } from "../common/components.js";
+import { html, Loaded, openDialog, Select, showFailure } from "../common/components.js";
 import { HostNotice, userLabel } from "../common/hosts.js";
 
 /** The list arrives after the dialog has placed the focus. */
@@ -22,7 +22,7 @@ function PersonField() {
   return html`<${Loaded} resource=${resource}>${choices}<//>`;
 }
 
-export async function openDirectRoom(handle) {
+async function openDirectRoom(handle) {
   location.hash = `/${await post("direct", { handle })}`;
 }
 
@@ -36,3 +36,12 @@ export const startDirectMessage = () =>
       await openDirectRoom(handle);
     },
   });
+
+/** Takes the composer's place in a direct room whose other user is gone. */
+export function Abandoned({ state, handle }) {
+  const other = useResource("users", state.directory).data?.find((user) => user.handle === handle);
+  if (other?.revoked) return `An admin has revoked ${handle}, who can no longer get messages.`;
+  return html`
+    <span>${handle} is no longer in this conversation, and would not get your messages.</span>
+    ${other && html`<button class="quiet" onClick=${() => openDirectRoom(handle).catch(showFailure)}>Start a new one</button>`}`;
+}

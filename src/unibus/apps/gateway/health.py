@@ -215,7 +215,7 @@ async def _open_reader(room: Room) -> None:
 
 def _describe_lost_access(name: str, *, is_archived: bool) -> str:
     advice = "the room is archived, so" if is_archived else "ask a room owner to add the gateway as a member, or"
-    return f"the gateway can no longer serve its tokens in {name}: {advice} revoke those tokens"
+    return f"the gateway can no longer serve its sources in {name}: {advice} revoke those sources"
 
 
 def _describe_lack_of_space(error: UnibusError | None) -> dict[GatewayReason, str]:

@@ -65,7 +65,7 @@ async def create_link(
     """
     if any(user.handle == handle and user.host for user in await client.users()):  # an interrupted attempt, perhaps
         advice = f"for a new link, ask the host's operator to reset {handle}, and add any missing rooms as usual"
-        raise ConstraintError(f"{handle} has already joined: {advice}")
+        raise ConstraintError(f"{handle} already has an account: {advice}")
     token = await client.admin.invite_user(ttl=ttl, handle=handle, include_ca=False, host=str(host))
     refusal = await (take_token(token) if take_token else _send_token(str(host), token))
     if not await _has_joined(client.admin, token, expected=refusal is None):
@@ -74,12 +74,19 @@ async def create_link(
     problems = []
     if refusal:
         problems.append(f"{host} created the user but then failed, so check that the link opens: {refusal}")
+    problems += await add_to_rooms(handle, rooms)
+    return f"{host}/#invite={token.text}", problems
+
+
+async def add_to_rooms(handle: str, rooms: Iterable[Room]) -> list[str]:
+    """Add a link's user to rooms. Return the failures instead of raising, because the link must not be lost."""
+    problems = []
     for room in rooms:
         try:
             await room.add(handle)
-        except UnibusError as error:  # the link must not be lost
+        except UnibusError as error:
             problems.append(f"{handle} was not added to {room.name}, so add them later: {error.message}")
-    return f"{host}/#invite={token.text}", problems
+    return problems
 
 
 async def _has_joined(admin: Admin, token: InviteToken, *, expected: bool) -> bool:

@@ -27,7 +27,8 @@ async def invite_with_link(page: Page, handle: str) -> tuple[str, Locator]:
 
 @pytest.mark.slow
 async def test_a_link_is_open_until_someone_has_opened_it(tmp_path: Path) -> None:
-    async with start(Server(tmp_path), "--domain", "home.localhost") as (setup_link, visitors):
+    server = Server(tmp_path)
+    async with start(server, "--domain", "home.localhost") as (setup_link, visitors):
         page = await visitors.open(setup_link)
         await set_up(page)
         await visit(page, "Invites")
@@ -44,7 +45,14 @@ async def test_a_link_is_open_until_someone_has_opened_it(tmp_path: Path) -> Non
         await check_all_variants(page, "invites-withdraw", "The link stops working")
         await submit(page, "Withdraw")
         await expect(bob).to_contain_text("Withdrawn")
+        new_link, _ = await invite_with_link(page, "bob")
+        await expect(bob).to_contain_text("Open")
         await see(await visitors.open(bobs_link, **PHONE), "This link has been used, or has expired")
+        bobs_phone = await visitors.open(new_link, **PHONE)
+        await tap(bobs_phone, "Pair")
+        await check_variants(bobs_phone, "invites-second-link", "Are you bob?")
+        await tap(bobs_phone, "Yes, continue")
+        await expect(bob).to_contain_text("Used")
 
 
 @pytest.mark.slow

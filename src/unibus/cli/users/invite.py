@@ -27,7 +27,7 @@ lazy from unibus import Client, Role, Room
 lazy from unibus._util.addresses import is_local
 lazy from unibus.admin import InviteToken
 lazy from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
-lazy from unibus.apps.pager.phones.pairing import cancel_open_link, find_invite_state
+lazy from unibus.apps.pager.phones.pairing import cancel_open_link, find_invite_status
 lazy from unibus.client._http.nodes import parse_urls
 
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
@@ -203,14 +203,14 @@ def invites(cli: CliContext) -> None:
     values = []
     rows = []
     for entry in cli.run_with_client(lambda client: client.admin.invites()):
-        state = find_invite_state(cli.profile, entry)
+        state, expires_at = find_invite_status(cli.profile, entry)
         user = entry.handle if state == "used" else None
         labels = {
             "used": f"used by {user}",
-            "open": f"until {entry.expires_at:%Y-%m-%d %H:%M} utc",
+            "open": f"until {expires_at:%Y-%m-%d %H:%M} utc",
             "unknown": f"unknown: a link for {entry.handle} at {entry.host}",
         }
-        fields = {"expires": entry.expires_at.isoformat(), "used_by": user, "role": entry.role, "by": entry.inviter}
+        fields = {"expires": expires_at.isoformat(), "used_by": user, "role": entry.role, "by": entry.inviter}
         values.append({"invite": entry.id, "state": state, **fields, "host": entry.host})
         rows.append([labels.get(state, state), entry.role, entry.inviter, entry.id])
     cli.print_table(values, ["state", "role", "by", "invite"], rows)

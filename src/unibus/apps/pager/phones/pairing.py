@@ -5,7 +5,9 @@ import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from pydantic import BaseModel
@@ -353,14 +355,28 @@ class HostedPairings(Pairings):
         return self._file.load().invited
 
     @property
-    def is_invite_withdrawn(self) -> bool:
-        """Whether the invite link was cancelled before anyone had used it."""
-        return self._file.load().invite_withdrawn
+    def was_opened(self) -> bool:
+        """Whether anyone has signed in, with the invite link or with a link that replaced it."""
+        content = self._file.load()
+        if content.invite_withdrawn:
+            return bool(content.former) or any(browser.token for browser in content.browsers.values())
+        return not content.invited
 
     @property
     def last_reset(self) -> str:
         """An id that each `reset` changes, or "" before the first."""
         return self._file.load().last_reset
+
+    def find_link_status(self, expires_at: datetime) -> InviteStatus:
+        """Say what has become of the invite link that lasts until `expires_at`, or of the link that replaced it."""
+        if self.was_opened:
+            return InviteStatus("used", expires_at)
+        if not self.is_invited:
+            replacement = next(iter(self._file.load().browsers.values()), None)
+            if replacement is None:
+                return InviteStatus("withdrawn", expires_at)
+            expires_at = datetime.fromtimestamp(replacement.code_expires_at, UTC)
+        return InviteStatus("open" if time.time() <= expires_at.timestamp() else "expired", expires_at)
 
     def set_invited(self, *, invited: bool) -> None:
         """Let the invite link work, or end that."""
@@ -410,7 +426,7 @@ class HostedPairings(Pairings):
                 content.browsers = {key: item for key, item in content.browsers.items() if key not in unused}
                 _withdraw_invite(content)
 
-    def reset(self, by: str = "Whoever runs this site") -> tuple[str, str]:
+    def reset(self, by: str = "Whoever runs this site", lifetime: int = RESET_LIFETIME) -> tuple[str, str]:
         """Unpair all browsers, cancel all codes and the invite link, and return a new code and its link."""
         with self._file.edit(revokes=True) as content:
             was_paired = any(browser.token for browser in content.browsers.values())
@@ -418,7 +434,7 @@ class HostedPairings(Pairings):
             _sign_out(content, list(content.browsers.values()), reason, push=True)
             _withdraw_invite(content)
             content.last_reset = secrets.token_hex(8)
-            code, link = self._add_code(content, "Browser 1", RESET_LIFETIME)
+            code, link = self._add_code(content, "Browser 1", lifetime)
         if was_paired:
             self.journal.append_revocation(Entry(text=f"{by} signed out all your browsers", level=Level.LISTED))
         return code, link
@@ -449,28 +465,30 @@ def find_hosted(owner: Profile, handle: str) -> tuple[Profile, HostedPairings]:
     raise NotFoundError(f"this site hosts nobody called {handle!r}")
 
 
-def find_invite_state(owner: Profile, invite: Invite) -> str:
-    """Return an `Invite.state` that says whether a link's recipient has used it, or "unknown" if `owner` cannot tell.
+class InviteStatus(NamedTuple):
+    """An `Invite.state` or "unknown", and when the invite, or the link that has replaced it, expires."""
+
+    state: str
+    expires_at: datetime
+
+
+def find_invite_status(owner: Profile, invite: Invite) -> InviteStatus:
+    """Say whether an invite's recipient has used it. For a link, only the `owner` who hosts its user can tell.
 
     A host joins with an invite at once, so for a link, the directory's "used" says nothing about the person.
     """
     if invite.state != "used" or invite.host is None:
-        return invite.state
+        return InviteStatus(invite.state, invite.expires_at)
     profile = hosted_profile(owner, invite.id)
-    if not profile.identity.exists():
-        return "unknown"
-    pairings = HostedPairings(profile)
-    try:
-        if not pairings.is_invited:
-            return "withdrawn" if pairings.is_invite_withdrawn else "used"
-    except UnibusError:  # one user's damaged file must not hide all invites
-        return "unknown"
-    return "open" if time.time() <= invite.expires_at.timestamp() else "expired"
+    with suppress(UnibusError):  # one user's damaged file must not hide all invites
+        if profile.identity.exists():
+            return HostedPairings(profile).find_link_status(invite.expires_at)
+    return InviteStatus("unknown", invite.expires_at)
 
 
 def cancel_open_link(owner: Profile, invite: Invite) -> bool:
     """Cancel an invite if it is an unopened link that `owner` hosts, and return whether it was."""
-    is_open_link = invite.state == "used" and find_invite_state(owner, invite) == "open"
+    is_open_link = invite.state == "used" and find_invite_status(owner, invite).state == "open"
     if is_open_link:
         HostedPairings(hosted_profile(owner, invite.id)).cancel_links()
     return is_open_link

@@ -9,17 +9,19 @@ from functools import partial
 
 from yarl import URL
 
-from unibus import Role
+from unibus import Role, Room
 from unibus._errors import RecoveryCodeRequiredError, UnreachableError
 from unibus._machine.server_layout import GATEWAY_NAME
-from unibus.admin import Revocation
-from unibus.apps._invite_links import LINK_TTL, create_link, describe_link, open_own_rooms, parse_origin
+from unibus.admin import Invite, Revocation
+from unibus.apps._invite_links import LINK_TTL, add_to_rooms, create_link, describe_link, open_own_rooms, parse_origin
 from unibus.apps._sources.management import find_gateway_handle
 from unibus.apps.pager.phones.journal import Creation
 from unibus.apps.pager.phones.pairing import (
+    HostedPairings,
     cancel_open_link,
     find_hosted,
-    find_invite_state,
+    find_invite_status,
+    hosted_profile,
     hosted_profiles,
 )
 from unibus.apps.pager.preferences.file import Preferences
@@ -132,7 +134,7 @@ async def _set_role(call: Call, params: _UserRole) -> None:
 @routes.get("/api/invites", Audience.ADMINISTRATOR)
 async def _list_invites(call: Call) -> list[InviteView]:
     invites = await call.client.admin.invites()
-    return [invite_view(invite, find_invite_state(call.profile, invite)) for invite in reversed(invites)]
+    return [invite_view(invite, find_invite_status(call.profile, invite)) for invite in reversed(invites)]
 
 
 class _NewInvite(_AdminChange):
@@ -193,12 +195,46 @@ async def _describe_link(call: Call, params: _NewLink) -> list[str]:
 async def _create_link(call: Call, params: _NewLink) -> dict[str, object]:
     rooms = await open_own_rooms(call.client, params.rooms)
     host = _choose_host(call, params.via)
-    take_token = call.request.app.get(TAKE_TOKEN)
-    link, problems = await create_link(call.client, params.handle, host, rooms, take_token=take_token)
-    token = read_token(link.partition("#invite=")[2])
-    action = _describe_invite(call, params.handle, [room.id for room in rooms])
-    call.announce(action, Creation(kind="invite", id=token.id))
+    if earlier := await _find_dead_link(call, params.handle, host):
+        link, problems = await _replace_link(call, earlier, rooms)
+        created = Creation(kind="reset", id=params.handle)
+    else:
+        take_token = call.request.app.get(TAKE_TOKEN)
+        link, problems = await create_link(call.client, params.handle, host, rooms, take_token=take_token)
+        created = Creation(kind="invite", id=read_token(link.partition("#invite=")[2]).id)
+    call.announce(_describe_invite(call, params.handle, [room.id for room in rooms]), created)
     return {"link": link, "qr_code": draw_qr_code(link), "problems": problems}
+
+
+async def _find_dead_link(call: Call, handle: str, host: URL) -> Invite | None:
+    """Return the invite of a member who is hosted here, if their link was withdrawn or has expired unopened."""
+    if not any(user.handle == handle and user.role == "member" for user in await call.client.users()):
+        return None
+    for invite in call.client.admin.directory.invites.values():
+        if (invite.handle, invite.host, invite.state) == (handle, str(host), "used"):
+            state = find_invite_status(call.profile, invite).state
+            if state == "open":
+                raise ConstraintError(f"the link for {handle} is still open: withdraw it under Invites first")
+            return invite if state in {"withdrawn", "expired"} else None
+    return None
+
+
+async def _replace_link(call: Call, invite: Invite, rooms: list[Room]) -> tuple[str, list[str]]:
+    """Return a new link to an account that nobody has used, and what went wrong. A handle cannot join twice."""
+    handle = str(invite.handle)
+    chosen = {room.id for room in rooms}
+    problems = []
+    for room in await call.client.rooms():
+        if room.id in chosen or handle not in room.members | room.invited:
+            continue
+        if room.role == "owner" and not room.is_direct:
+            await room.remove(handle)  # the earlier invite's choice, which may be why it was withdrawn
+        else:
+            problems.append(f"{handle} is also in {room.name}, so whoever opens this link can read that room")
+    problems += await add_to_rooms(handle, [room for room in rooms if handle not in room.members])
+    pairings = HostedPairings(hosted_profile(call.profile, invite.id))
+    _, link = pairings.reset(by=call.client.user.handle, lifetime=LINK_TTL)
+    return link, problems
 
 
 @routes.post("/api/invites/{invite}/withdraw", Audience.ADMINISTRATOR, revokes=True)
@@ -206,7 +242,7 @@ async def _withdraw_invite(call: Call) -> None:
     invite = call.client.admin.directory.invites.get(call.path("invite"))
     if invite is None or invite.role != "member":
         _require_local_page(call, "withdraw anything but a member's invite")
-    was_open = invite is not None and find_invite_state(call.profile, invite) == "open"
+    was_open = invite is not None and find_invite_status(call.profile, invite).state == "open"
     if invite is None or not cancel_open_link(call.profile, invite):
         await call.client.admin.withdraw_invite(call.path("invite"))
     if invite and was_open:

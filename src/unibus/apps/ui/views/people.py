@@ -2,6 +2,7 @@
 
 from unibus import Client, Role, User
 from unibus.admin import Invite
+from unibus.apps.pager.phones.pairing import InviteStatus
 from unibus.apps.ui.views import View
 from unibus.apps.ui.views.local_keys import LocalKeys
 
@@ -82,14 +83,14 @@ def label_user(user: User, local: LocalKeys) -> str:
     return f"{user.handle} (hosted by {' and '.join(hosts)})"
 
 
-def invite_view(invite: Invite, state: str) -> InviteView:
+def invite_view(invite: Invite, status: InviteStatus) -> InviteView:
     """Describe an invite for a new user."""
     return InviteView(
         invite=invite.id,
-        state=state,
+        state=status.state,
         handle=invite.handle,
         role=invite.role,
         inviter=invite.inviter,
-        expires=invite.expires_at.timestamp(),
+        expires=status.expires_at.timestamp(),
         host=invite.host,
     )

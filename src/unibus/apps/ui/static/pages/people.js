@@ -174,7 +174,7 @@ const withdraw = (entry, reload) =>
   confirmDanger(
     "Withdraw this invite?",
     entry.host
-      ? `The link stops working. The account of ${entry.handle} stays under People, where Reset makes a new link.`
+      ? `The link stops working. The account of ${entry.handle} stays under People. For a new link, invite ${entry.handle} again.`
       : "Nobody will be able to join with it.",
     "Withdraw",
     () => post(`invites/${entry.invite}/withdraw`).then(reload),

@@ -20,7 +20,7 @@ from unibus import Alert, AlertState, Room, retry_outages
 from unibus._util.durations import format_period
 from unibus._util.text import shorten
 from unibus._util.times import UNIX_EPOCH
-from unibus.client._queues.job_index import IndexedJob
+from unibus.client._queues.job_index import EVERY_QUEUE, IndexedJob
 from unibus.client._queues.overview import QueueOverview, QueueSummary
 from unibus.client._queues.rows import MAX_QUEUES
 from unibus.client.room import open_queue_overview
@@ -80,6 +80,8 @@ def interleave(summaries: Iterable[QueueSummary]) -> list[QueueSummary]:
 
 
 def _describe(summary: QueueSummary, counts: str) -> str:
+    if summary.queue == EVERY_QUEUE:
+        return f"messages for any queue: {counts} (no worker has started)"
     workers = shorten(", ".join(summary.workers), _MAX_WORKERS_CHARS)
     return f"{summary.queue}: {counts} ({f'workers: {workers}' if workers else 'no worker: is the name mistyped?'})"
 
@@ -266,6 +268,8 @@ class QueueWatcher:
         await self._overview.refresh()
         read_at = time.monotonic()
         summaries, omitted = self._overview.summarize()
+        if messages := self._overview.summarize_messages():
+            summaries.append(messages)
         limit = self._find_limit()
         await self._watch_expiry(summaries, limit)
         await self._failed_series.update(find_failed(summaries), with_counts=is_ping_due)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.bus import RunningBus, run_bus
 from tests.support.polling import eventually
-from tests.support.queues import working
+from tests.support.queues import Recorder, working
 from unibus import Client, Room
 from unibus.apps import queue_watch
 from unibus.apps.queue_watch import QueueWatcher
@@ -163,3 +163,15 @@ async def test_a_delayed_job_pages_only_if_retention_takes_it(site):
     assert "removes delayed jobs before they are due" in (await eventually(site.poll)).message.text
     await site.expire()
     assert "when last seen, in: q." in (await site.poll()).message.text
+
+
+async def test_a_message_is_late_until_the_first_worker_has_run_it(site):
+    await site.jobs.send("hello")
+    await site.restart(late=0)
+    assert "messages for any queue: 1 waiting" in (await site.poll()).message.text
+    async with working(site.jobs.queue("q"), Recorder()):
+
+        async def is_resolved():
+            return await site.poll() is None
+
+        await eventually(is_resolved)

@@ -13,7 +13,7 @@ from tests.support.cli import CliUser
 from tests.support.polling import eventually
 from tests.support.queues import Recorder, wait_for_jobs, working
 from tests.support.ui import account_of
-from tests.system.ui.pages import Chat, OpenPage, check_all_variants, check_screen, press, see, submit
+from tests.system.ui.pages import Chat, OpenPage, check_all_variants, check_screen, check_variants, press, see, submit
 from unibus import Message
 from unibus.errors import JobError
 
@@ -125,13 +125,35 @@ async def test_a_forged_row_cannot_get_real_failures_dismissed(
         assert [job.state async for job in room.queue("q", workers=["packer"]).jobs()] == ["failed"]
 
 
-async def test_a_message_waits_for_the_first_worker(chat: Chat) -> None:
+async def test_all_messages_wait_for_the_first_worker(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
     page, room = chat
-    await room.send("good morning")
-    await press(page, "Jobs")
-    await expect(row(page, "good morning")).to_contain_text("waiting")
-    await check_all_variants(page, "jobs-no-worker", "No worker has started in this room")
+    monkeypatch.setattr("unibus.apps.ui.views.jobs.DEFAULT_LATE", 0)
+    texts = [f"order {number}" for number in range(111)]
+    await room.send(texts[0])
+    first_stored_by = time.time()
+    await asyncio.gather(*map(room.send_nowait, texts[1:]))
+    async with page.expect_response("**/jobs?*") as response:
+        await press(page, "Jobs")
+    await expect(row(page, "Any queue")).to_contain_text("111 waiting")
+    await expect(row(page, "Any queue")).to_contain_text("late")
+    view = await (await response.value).json()
+    assert view["as_of"] - view["queues"][0]["age"] < first_stored_by
+
+    await expect(page.locator(".job code")).to_have_text(texts[:50])
+    await press(page, "Next")
+    await expect(page.locator(".job code")).to_have_text(texts[50:100])
+    await expect(row(page, "order 50")).to_be_in_viewport()
+    await press(page, "Next")
+    await expect(page.locator(".job code")).to_have_text(texts[100:])
+
+    await room.queue("mail").enqueue("welcome")
+    await expect(row(page, "mail")).to_contain_text("1 waiting")
+    await expect(row(page, "Any queue")).to_contain_text("111 waiting")
+    await check_variants(page, "jobs-no-worker", "No worker has started in this room")
     async with working(room.queue("upper"), Recorder()):
+        await expect(row(page, "upper")).to_be_visible()
+        await expect(row(page, "Any queue")).to_have_count(0)
+        await press(page, "upper")
         await see(page, "No unfinished jobs in upper")
 
 

@@ -211,7 +211,8 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
     """List the queues in ROOM.
 
     Each queue appears as its own workers see it. DELAYED jobs are not due yet. OLDEST is the age of the oldest waiting
-    or running job. A queue with submitted jobs but no worker appears too, because its name may be mistyped.
+    or running job. A queue with submitted jobs but no worker appears too, because its name may be mistyped. Until
+    the room's first worker starts, the row * counts the plain messages, which are jobs for every queue.
 
     Any member can add a row. With --worker, the queues that those users have worked on are counted from only their
     claims, as `unibus queue show` does.
@@ -224,6 +225,8 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
 
     overview = cli.run_with_client(read_queues)
     summaries, omitted = overview.summarize()
+    if messages := overview.summarize_messages():
+        summaries.append(messages)
     by_name: dict[str, list[QueueSummary]] = {name: [] for name in overview.roster.handles}
     for summary in summaries:
         by_name.setdefault(summary.queue, []).append(summary)
@@ -237,7 +240,7 @@ def list_queues(cli: CliContext, room: str, workers: tuple[str, ...]) -> None:
         values.append({"queue": name, "workers": handles, **counts, "rows": views})
         rows += map(_format_queue, [trusted] if workers and trusted else by_name[name])
     cli.print_table(values, ("QUEUE", "WORKERS", *map(str.upper, _LISTED_STATES), "OLDEST"), rows)
-    if not by_name:
+    if messages or not by_name:
         print_note(f"no worker has started in {room}: each message there waits as a job for the first worker")
     for handle in sorted(omitted):
         print_note(f"{handle} has more than {MAX_QUEUES} queues, and the others have no row")

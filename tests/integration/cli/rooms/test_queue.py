@@ -284,6 +284,16 @@ def test_submit_cancel_purge_and_list(ada: CliUser, room: str) -> None:
         read_until(process, "sending SIGTERM")
 
 
+def test_list_counts_the_messages_that_wait_for_the_first_worker(ada: CliUser, room: str) -> None:
+    for text in ("tea", "coffee"):
+        ada.run_ok("send", room, text)
+    ada.run_ok("queue", "submit", room, "--queue=mail", "--no-wait", "hello")
+    result = ada.run("queue", "list", room)
+    rows = [line.split()[:3] for line in result.out.splitlines()[1:]]
+    assert rows == [["*", "(none)", "2"], ["mail", "(none)", "1"]]
+    assert "no worker has started" in result.err
+
+
 def test_list_needs_no_workers_and_shows_a_mistyped_queue(
     ada: CliUser, add_user: Callable[[str], CliUser], room: str
 ) -> None:

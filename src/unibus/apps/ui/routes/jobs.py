@@ -13,7 +13,6 @@ from unibus.errors import ConstraintError, ForbiddenError, LimitReachedError, No
 from unibus.queues import Job, Queue
 
 PAGE_SIZE = 50  # jobs
-_MAX_PAGE_BYTES = 2**20  # of the messages in a room without a queue
 routes = RouteTable()
 
 
@@ -56,6 +55,8 @@ async def _list_jobs(call: Call, params: _Page) -> JobsView:
     """Return the queues, and a page of the jobs of the chosen one or else of the first."""
     overview = await call.feed.queues.read()
     summaries, omitted = overview.summarize()
+    if messages := overview.summarize_messages():
+        summaries.insert(0, messages)
     now = time.time()
     by_key = {summary.key: summary for summary in summaries}
     queues = sorted((queue_view(summary, now) for summary in summaries), key=rank_queue)
@@ -68,8 +69,6 @@ async def _list_jobs(call: Call, params: _Page) -> JobsView:
         as_of=now,
     )
     if not queues:
-        messages = await call.room.history(PAGE_SIZE, max_bytes=_MAX_PAGE_BYTES, on_rejected=lambda _: None)
-        view.jobs = [job_view(Job(message, "waiting")) for message in messages if message.reply_to is None]
         return view
 
     chosen = by_key.get(params.queue) or by_key[queues[0].key]

@@ -15,6 +15,7 @@ class QueueView(View):
     """One row. `key` identifies it, and `age` is that of its oldest waiting or running job, in seconds.
 
     `expired` counts the jobs whose lease has expired, and `delayed` those that are not due yet.
+    The row with the `name` "*" has the plain messages that wait for the room's first worker.
     """
 
     key: str
@@ -58,7 +59,7 @@ class JobsView(View):
     """The queues, with the troubled ones first.
 
     Attributes:
-        chosen: The key of the queue that `jobs` belong to. In a room without a queue, `jobs` are the latest messages.
+        chosen: The key of the queue that `jobs` belong to.
         first: How many of that queue's jobs precede this page.
         through: What a request to dismiss that queue's failed jobs must name, so that later failures stay.
         may_manage: Whether the user may retry and dismiss all failed jobs of that queue.

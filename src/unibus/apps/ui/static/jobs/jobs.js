@@ -4,18 +4,28 @@ import { post } from "../common/api.js";
 import { Badge, confirmDanger, Empty, html, Loaded, Summary, showFailure, Table } from "../common/components.js";
 import { formatDateTime, formatDuration, plural } from "../common/format.js";
 import { useFreshResource } from "../common/freshness.js";
+import { Pages } from "../common/paging.js";
 import { RoomHeader } from "../rooms/header.js";
 import { JobTable, STATES } from "./table.js";
 
 const POLL_MS = 2000;
 const MAX_NAMED_WORKERS = 3;
+const ANY_QUEUE = "*";
 
 const countJobs = (queue) => Object.keys(STATES).reduce((sum, state) => sum + queue[state], 0);
 
-function Verdict({ queues }) {
+const WorkCommand = ({ room }) => html`<code>unibus work ${room.id} --queue NAME -- COMMAND</code>`;
+
+const WithoutWorker = ({ room, isLate }) => html`
+  <${Summary} tone=${isLate ? "bad" : ""} title="No worker has started in this room"
+    detail=${html`Each message waits as a job for the first worker. To start one, run <${WorkCommand} room=${room} />`} />`;
+
+function Verdict({ room, queues }) {
   const failed = queues.reduce((sum, queue) => sum + queue.failed, 0);
   const expired = queues.reduce((sum, queue) => sum + queue.expired, 0);
   const late = queues.filter((queue) => queue.late).length;
+  if (queues.some((queue) => queue.name === ANY_QUEUE))
+    return html`<${WithoutWorker} room=${room} isLate=${late > 0} />`;
   const unserved = queues.filter((queue) => !queue.workers.length).length;
   const problems = [
     late && plural(late, "late queue"),
@@ -42,7 +52,7 @@ function Age({ queue: { age, late } }) {
 
 const QueueRow = ({ queue, isChosen, onChoose }) => html`
   <tr class=${isChosen ? "chosen" : ""}>
-    <td class="name"><button aria-pressed=${isChosen} onClick=${() => onChoose(queue.key)}>${queue.name}</button></td>
+    <td class="name"><button aria-pressed=${isChosen} onClick=${() => onChoose(queue.key)}>${queue.name === ANY_QUEUE ? "Any queue" : queue.name}</button></td>
     <td class="age"><${Age} queue=${queue} /></td>
     <td class="counts">
       ${Object.entries(STATES).map(([state, { tone, label }]) => queue[state] > 0 && html`<${Badge} tone=${tone}>${queue[state].toLocaleString()} ${label}<//> `)}
@@ -50,15 +60,9 @@ const QueueRow = ({ queue, isChosen, onChoose }) => html`
     <td class="workers"><${Workers} queue=${queue} /></td>
   </tr>`;
 
-function Pages({ data: { first, page_size, jobs }, total, onPage }) {
-  if (total <= page_size) return null;
-  const end = first + jobs.length;
-  return html`
-    <div class="row">
-      <small class="grow">Jobs ${(first + 1).toLocaleString()} to ${end.toLocaleString()} of ${total.toLocaleString()}</small>
-      <button class="quiet" disabled=${first === 0} onClick=${() => onPage(first - page_size)}>Previous</button>
-      <button class="quiet" disabled=${first + page_size >= total} onClick=${() => onPage(first + page_size)}>Next</button>
-    </div>`;
+function describeJobs(queue) {
+  if (queue.name === ANY_QUEUE) return "Waiting messages";
+  return `${countJobs(queue) ? "Unfinished jobs of" : "No unfinished jobs in"} ${queue.name}`;
 }
 
 function ChosenQueue({ room, data, reload, onPage }) {
@@ -74,7 +78,7 @@ function ChosenQueue({ room, data, reload, onPage }) {
     );
   return html`
     <div class="row jobs-heading">
-      <h2>${countJobs(queue) ? "Unfinished jobs of" : "No unfinished jobs in"} ${queue.name}</h2>
+      <h2>${describeJobs(queue)}</h2>
       ${
         data.may_manage &&
         queue.failed > 0 &&
@@ -84,16 +88,8 @@ function ChosenQueue({ room, data, reload, onPage }) {
       }
     </div>
     <${JobTable} room=${room} jobs=${data.jobs} asOf=${data.as_of} act=${act} />
-    <${Pages} data=${data} total=${countJobs(queue)} onPage=${onPage} />`;
+    <${Pages} label="Jobs" first=${data.first} size=${data.page_size} total=${countJobs(queue)} onPage=${onPage} />`;
 }
-
-const WorkCommand = ({ room }) => html`<code>unibus work ${room.id} --queue NAME -- COMMAND</code>`;
-
-const WithoutQueue = ({ room, data }) => html`
-  <${Summary} title="No worker has started in this room"
-    detail=${html`Each message waits as a job for the first worker. To start one, run <${WorkCommand} room=${room} />`} />
-  <h2>The latest messages</h2>
-  <${JobTable} room=${room} jobs=${data.jobs} asOf=${data.as_of} />`;
 
 const Coverage = ({ room, data }) => html`
   <small>
@@ -113,19 +109,17 @@ function Queues({ state, room }) {
   if (!data) return html`<${Loaded} resource=${resource} />`;
   if (staleReason)
     return html`<div class="page jobs"><${Summary} tone="warn" title="Not live" detail=${staleReason} /></div>`;
-  if (!data.queues.length && !data.jobs.length)
+  if (!data.queues.length)
     return html`
       <${Empty} icon="inbox" title="No queues in this room">
         <p>A queue appears when a job is submitted, or when a worker starts: <${WorkCommand} room=${room} /></p>
         <p><${Coverage} room=${room} data=${data} /></p>
       <//>`;
-  if (!data.queues.length)
-    return html`<div class="page jobs"><${WithoutQueue} room=${room} data=${data} /><${Coverage} room=${room} data=${data} /></div>`;
   // Keep the first queue's jobs on the screen, even once a retry has moved that queue down.
   if (!choice.queue) choose(data.chosen);
   return html`
     <div class="page jobs">
-      <${Verdict} queues=${data.queues} />
+      <${Verdict} room=${room} queues=${data.queues} />
       <${Table} label="Queues" columns=${["Queue", "Oldest job", "Jobs", "Workers"]}>
         ${data.queues.map((queue) => html`<${QueueRow} key=${queue.key} queue=${queue} isChosen=${queue.key === data.chosen} onChoose=${choose} />`)}
       <//>

@@ -54,6 +54,19 @@ async def test_a_link_is_open_until_someone_has_opened_it(tmp_path: Path) -> Non
         await tap(bobs_phone, "Yes, continue")
         await expect(bob).to_contain_text("Used")
 
+        _, kid = await invite_with_link(page, "kid")
+        await visit(page, "People")
+        for handle in ("gran", "kid"):
+            await press(page, f"Revoke {handle}")
+            await page.get_by_label("to confirm").fill(handle)
+            await press(page.get_by_role("dialog"), "Revoke")
+            await submit(page, "Close")
+        await eventually(lambda: len(list(tmp_path.rglob("U*.nk"))) == 1)  # only bob's key is still hosted
+        await visit(page, "Invites")
+        await expect(gran).to_contain_text("Used")
+        await expect(kid).to_contain_text("Withdrawn")
+        await check_variants(page, "invites-revoked", "Withdrawn")
+
 
 @pytest.mark.slow
 async def test_a_frozen_gateway_fails_a_sources_test_and_the_self_test(tmp_path: Path) -> None:

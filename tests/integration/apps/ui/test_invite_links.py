@@ -10,6 +10,7 @@ from tests.support.phones import ORIGIN
 from tests.support.polling import eventually
 from tests.support.ui import call, wait_phase
 from unibus.apps._invite_links import LINK_TTL
+from unibus.apps.pager.phones.pairing import hosted_profile
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -47,12 +48,8 @@ async def test_a_withdrawn_link_is_replaced_by_one_for_the_new_rooms(site: Site)
     assert (await enter(site.ui, "join", first))[0] == 403
     assert (await enter(site.ui, "pair?confirm", second))[0] == 401
     bob = (await enter(site.ui, "pair?confirm", third))[2]
-
-    async def is_only_in_family() -> bool:
-        rooms = (await wait_phase(bob, "ready"))["rooms"]
-        return [room["id"] for room in rooms if room["role"]] == [family]
-
-    await eventually(is_only_in_family)
+    rooms = (await wait_phase(bob, "ready"))["rooms"]
+    assert [room["id"] for room in rooms] == [family], "a room that was left would show its cached messages"
     assert (await find_invite(site, "bob"))["state"] == "used"
 
     # Inviting the name again never hands over an account that someone has used, even once they are signed out.
@@ -69,3 +66,13 @@ async def test_an_expired_link_is_replaced(site: Site) -> None:  # noqa: F811
         assert code_of(await invite_again(site, "aunt"))
         invite = await find_invite(site, "aunt")
     assert (invite["state"], invite["expires"]) == ("open", pytest.approx(later + LINK_TTL, abs=1))
+
+
+async def test_an_invite_keeps_its_state_when_its_user_is_revoked(site: Site) -> None:  # noqa: F811
+    await site.host(site.owner, "gran")
+    await site.invite(site.owner, "kid")
+    for handle, state in (("gran", "used"), ("kid", "withdrawn")):
+        identity = hosted_profile(site.server.profile, (await find_invite(site, handle))["invite"]).identity
+        await call(site.owner, "directory/revoke_user", handle=handle)
+        await eventually(lambda identity=identity: not identity.exists())
+        assert (await find_invite(site, handle))["state"] == state

@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -112,6 +112,7 @@ class _Content(BaseModel, extra="allow"):
     invited: bool = False  # a hosted user's invite link still works
     invite_withdrawn: bool = False  # that link was cancelled before anyone had used it
     last_reset: str = ""  # a new id for each reset of a hosted user
+    former_invites: dict[str, str] = {}  # by id, the last state of the invites of users who are no longer hosted
 
 
 class Pairings:
@@ -276,10 +277,16 @@ class Pairings:
         digest = hash_secret(token)
         return next((browser.reason for browser in self.former().values() if browser.token == digest), None)
 
-    def remember(self, browsers: Iterable[Browser], reason: str) -> None:
-        """Keep the reason for the browsers of a hosted user, whose own file is about to be deleted."""
+    def remember(self, invite: str, hosted: HostedPairings, reason: str) -> None:
+        """Keep the state of a hosted user's invite, and the reason for their browsers, before their file is deleted."""
+        browsers = [browser.model_copy(update={"created": []}) for browser in hosted.browsers().values()]
         with self._file.edit() as content:
-            _sign_out(content, [browser.model_copy(update={"created": []}) for browser in browsers], reason)
+            content.former_invites.setdefault(invite, "used" if hosted.was_opened else "withdrawn")
+            _sign_out(content, browsers, reason)
+
+    def find_former_invite(self, invite: str) -> str | None:
+        """Return the last state of an invite, if its user is no longer hosted here."""
+        return self._file.load().former_invites.get(invite)
 
     def update_former(self, key: str, **members: object) -> None:
         """Change the browser with this id that was signed out. This is part of the sign-out."""
@@ -481,6 +488,8 @@ def find_invite_status(owner: Profile, invite: Invite) -> InviteStatus:
         return InviteStatus(invite.state, invite.expires_at)
     profile = hosted_profile(owner, invite.id)
     with suppress(UnibusError):  # one user's damaged file must not hide all invites
+        if state := Pairings(owner).find_former_invite(invite.id):
+            return InviteStatus(state, invite.expires_at)
         if profile.identity.exists():
             return HostedPairings(profile).find_link_status(invite.expires_at)
     return InviteStatus("unknown", invite.expires_at)

@@ -271,8 +271,7 @@ class Host:
         if revoked:
             reason = f"An admin has revoked {handle}, so you can no longer read or write here."
         with suppress(UnibusError):  # the keys must go in any case
-            browsers = HostedPairings(hosted_profile(self._profile, invite)).browsers().values()
-            Pairings(self._profile).remember(browsers, reason)
+            Pairings(self._profile).remember(invite, HostedPairings(hosted_profile(self._profile, invite)), reason)
 
     def _resume(self, invite: str, handle: str) -> HostedAccess:
         access = self._serve(invite)

@@ -106,6 +106,7 @@ class HostedAccess(PublicAccess):
         self._searches = asyncio.Semaphore(MAX_RUNNING_SEARCHES)
         self._render_quota = RenderQuota()
         self._streams: list[web.Request] = []  # oldest first
+        self._handled_reset = pairings.last_reset
 
     def find(self, token: str) -> Browser | None:
         """Look up a browser by its session token. A damaged file, which `run` reports, stops only its own user."""
@@ -143,6 +144,7 @@ class HostedAccess(PublicAccess):
             charge(self._attempts, route)  # it syncs a file, which blocks the event loop
         with _plain_errors():
             self.pairings.set_invited(invited=False)  # a cookie has arrived, so the link has done its job
+            await self._forget_left_rooms_after_reset()
             if route == "events":
                 return await self._stream_events(request, handler)
             async with self._choose_queue(request):
@@ -150,6 +152,13 @@ class HostedAccess(PublicAccess):
         await response.prepare(request)
         await response.write_eof()  # here, so that a response that nobody reads counts as open
         return response
+
+    async def _forget_left_rooms_after_reset(self) -> None:
+        """Whoever opens a new link must not read the rooms from which the account was removed before."""
+        last_reset = self.pairings.last_reset
+        if last_reset != self._handled_reset and self.session.feeds:
+            await self.session.forget_left_rooms()
+            self._handled_reset = last_reset
 
     def _choose_queue(self, request: web.Request) -> asyncio.Semaphore:
         route = route_of(request)

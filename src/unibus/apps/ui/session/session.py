@@ -413,6 +413,13 @@ class Session:
             await asyncio.gather(*(feed.close() for feed in feeds.values()))
             self.warnings.end_rollback()
 
+    async def forget_left_rooms(self) -> None:
+        """Ask the bus for the user's rooms, and drop the cached messages of all others."""
+        rooms = await self.client.rooms(on_missing=self.warnings.report, on_invalid=self.warnings.skip_newer_room)
+        left = [self.feeds.pop(room_id) for room_id in self.feeds.keys() - {room.id for room in rooms}]
+        self.follow(*rooms)
+        await asyncio.gather(*(feed.close() for feed in left))
+
     def follow(self, *rooms: Room) -> None:
         """Start following the rooms that are new."""
         max_bytes = HOSTED_RECENT_BYTES if self.hosted else RECENT_BYTES

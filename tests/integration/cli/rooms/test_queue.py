@@ -356,7 +356,7 @@ def test_retry_and_cancel_take_a_job_id(ada: CliUser, room: str) -> None:
     assert ada.run_ok("queue", "retry", *queue, job_id) == "retrying 1 job\n"
     assert ada.run_ok("queue", "cancel", *queue, job_id) == "cancelled 1 job\n"
     assert ada.run_ok("queue", "cancel", *queue, job_id) == "cancelled 1 job\n"
-    unknown = f"{job_id}9"
+    unknown = f"1-{'0' * 40}-0"
     assert f"no unfinished job at {unknown}" in ada.run_error("queue", "cancel", *queue, unknown)
 
 

@@ -176,7 +176,10 @@ class VerificationError(UnibusError):
 
 
 class CertificateRejectedError(VerificationError):
-    """The node's TLS certificate is expired, for another host, or from an untrusted CA. Check the URL and the CA."""
+    """The node's TLS certificate is expired, for another host, or from an untrusted CA. Check the URL and the CA.
+
+    While an admin has yet to confirm the node's own key, the error is also an `UnavailableError`, so programs wait.
+    """
 
     code = "certificate-rejected"
     title = "Certificate Rejected"

@@ -9,14 +9,17 @@ from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
+from yarl import URL
 
 from tests.support.builders import identity
 from tests.support.bus import RunningBus, run_bus
 from tests.support.impostor import NODE_HOST, REMOTE_HOST, copy_stream
+from tests.support.internals import context_of
 from unibus import connect
 from unibus._util.tasks import cancel_tasks
 from unibus._util.tls import create_server_context
-from unibus.errors import UnavailableError
+from unibus.errors import InvalidInputError, NotFoundError, UnavailableError
+from unibus.model.api.schemas import BusView
 from unibus.server.daemon.tls import auto
 
 
@@ -110,3 +113,17 @@ async def test_proxy_with_tls(node: RunningBus, tmp_path: Path, monkeypatch: pyt
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "proxy/ca.crt"))
         await send(node)
         assert any(b"websockets" in head for head in proxy.heads)
+
+
+async def test_credentials_that_are_not_utf_8_are_refused(node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with run_proxy(node) as proxy:
+        monkeypatch.setenv("http_proxy", f"http://zo%EB:secret@127.0.0.1:{proxy.port}")
+        with pytest.raises(InvalidInputError, match="the user and password in HTTP_PROXY must be UTF-8"):
+            await send(node)
+
+
+async def test_https_proxy_does_not_concern_an_http_address(node: RunningBus, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("https_proxy", "socks5://unused.invalid")
+    async with connect(f"http://{REMOTE_HOST}:{node.ports[0]}", identity("ada")) as ada:
+        with pytest.raises(NotFoundError):
+            await context_of(ada).api.call(BusView, "GET", URL("/v1/nothing"))

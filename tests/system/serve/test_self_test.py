@@ -321,7 +321,7 @@ async def test_a_lost_room_hides_no_other_problem(household: Household) -> None:
         async with remove_gateway("jobs", watched):
             *_, second = await watched.receive_until(household.owner, ROOM_LOST)
             assert "in jobs" in second["body"]
-            await watched.wait_until(lambda: "its tokens in jobs" in watched.server.log)
+            await watched.wait_until(lambda: "its sources in jobs" in watched.server.log)
         *_, all_clear = await watched.receive_until(household.owner, f"Resolved: {ROOM_LOST}")
         assert all_clear["tag"] == second["tag"] != first["tag"]
 

@@ -154,7 +154,7 @@ async def test_health_gives_the_reason(
                 await wait_for("revoked")
         async with serve_gateway(bus, "") as http:
             await wait_for("revoked")
-    for text in ("unhealthy (bus-unreachable)", "healthy again", "its tokens in private", "unhealthy (revoked)"):
+    for text in ("unhealthy (bus-unreachable)", "healthy again", "its sources in private", "unhealthy (revoked)"):
         assert text in caplog.text
 
 

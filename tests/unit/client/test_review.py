@@ -164,7 +164,8 @@ def test_earlier_retention_is_restored(world: Theft, seconds: int, size: int, re
     world.change(RoomRetention(seconds=60))
     ((text, undo),) = world.review(world.room)
     *_, age, _, limit = undo.split()
-    assert (text, parse_duration(age), parse_size(limit)) == ("ada set retention to --age 1m x2", restored, size)
+    assert text == "ada set retention to --age 1m --size none x2"
+    assert (parse_duration(age), parse_size(limit)) == (restored, size)
 
 
 @pytest.mark.parametrize("removes", [False, True])

@@ -246,7 +246,7 @@ class Reviewer:
             case bodies.DeviceAdd(name=None):
                 return "created a recovery code"
             case bodies.RoomRetention() as body:
-                return f"set retention to {' '.join(_retention_options(body)) or 'no limit'}"
+                return f"set retention to {_retention_options(body)}"
         user = self.directory.handle_of(self._subject(record))
         fields = dict(record.body) | {"user": user, "devices": self._revoked_names(record)}
         return _TEXTS[record.type].format_map(fields)

@@ -28,7 +28,9 @@ ROOM = "room"
 START_TIME = datetime(2030, 1, 1, tzinfo=UTC).timestamp()
 USER_IDS = {handle: identity(handle).device.nkey for handle in ("me", "bob", "nas")}
 MERGE_INTERVAL = 60.0  # seconds
-_NOTHING_VOID: Any = SimpleNamespace(_is_revoked=lambda _device: False, _is_deleted=lambda _sender, _id: False)
+_NOTHING_VOID: Any = SimpleNamespace(
+    _is_revoked=lambda _device: False, _is_deleted=lambda _sender, _id: False, may_read=lambda _user: True
+)
 
 
 class Simulation:

@@ -8,6 +8,7 @@ import pytest
 from tests.support.polling import eventually
 from tests.support.queues import TIMEOUT, Recorder, forge, send_all, wait_for_jobs, working
 from unibus.client._queues.events import Update
+from unibus.client._queues.queue import ignore_declarations
 from unibus.errors import InvalidInputError, JobError
 
 
@@ -112,3 +113,10 @@ async def test_new_workers_keep_the_order_declared(open_as, handle):
         await queue.work(Recorder())
     with pytest.raises(InvalidInputError, match="one job at a time"):
         await queue.work(Recorder(), ordered=True, concurrency=2)
+
+
+async def test_bots_queue_does_not_run_beside_its_users_ordered_workers(open_as, handle):
+    room = await open_as(handle)
+    await room.queue("q").set_workers(handle, ordered=True)
+    with pytest.raises(InvalidInputError, match="a bot would break the order"):
+        await asyncio.wait_for(ignore_declarations(room.queue("q")).work(Recorder()), TIMEOUT)

@@ -171,6 +171,16 @@ async def test_starting_worker_adds_users_but_undoes_no_declaration(open_as, han
     await refusal_of((await open_as("bob")).queue("q", workers=both))
 
 
+async def test_forgotten_worker_causes_no_warning(open_as, handle, caplog):
+    room = await open_as(handle)
+    await (await open_as("alice")).queue("q").set_workers(handle, "bob")
+    await start_and_stop((await open_as("bob")).queue("q"))
+    await (await open_as("alice")).queue("q").set_workers(handle, forget=["bob"])
+    await start_and_stop((await open_as(handle)).queue("q"))
+    assert [job async for job in room.queue("q").jobs()] == []
+    assert "ignoring the claims" not in caplog.text
+
+
 async def test_separate_histories_are_not_merged(open_as, handle):
     alice, handler = await open_as("alice"), Recorder()
     async with (

@@ -194,8 +194,8 @@ async def grant_queues(
         declared = find_declaration(room.queue(name, workers=workers))  # also checks the name and the workers
         if not (workers or (declared and declared.is_trusted)):
             raise InvalidInputError(
-                f"any member can reply to a job, so the token must know who runs queue {name!r}: have a room owner run "
-                f"`unibus queue workers {room.id} --queue {name} HANDLE`, or pass --worker"
+                f"any member can reply to a job, so the token must know who runs queue {name!r}: pass --worker, or "
+                f"ask a room owner to run `unibus queue workers {room.id} --queue {name} HANDLE`"
             )
         if room.id in token.write.values():
             raise InvalidInputError(

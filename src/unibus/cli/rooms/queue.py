@@ -492,6 +492,8 @@ def declare_workers(
     summary = (
         f"queue {queue} is run{' in order' if listed.ordered else ''} by {', '.join(workers)}, as {signer} has declared"
     )
+    if ordered is False:
+        summary += "; its jobs may run in any order"
     if former:
         summary += f"; the results of {', '.join(former)} still count, unless you pass --forget"
     result = {"room": room, "queue": queue, "workers": workers, "former": former, "declared_by": signer}

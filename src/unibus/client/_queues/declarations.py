@@ -58,14 +58,17 @@ def _check_undeclared(queue: QueueLog, checkpoint: Snapshot | None) -> None:
 def check_may_work(queue: QueueLog, *, ordered: bool) -> None:
     """Raise `InvalidInputError` if the queue's declaration keeps a worker from running."""
     _check_is_declared(queue)
-    if ordered == queue.trust.is_ordered:
+    if ordered == queue.is_ordered:
         return
+    if queue.ignores_declarations:
+        raise InvalidInputError(f"queue {queue.name!r} is ordered, and a bot would break the order: use another queue")
     command = f"unibus queue workers {queue.session.log.id} --queue {queue.name}"
     if ordered:
         handles = "" if queue.trust.binding else f" {queue.handle}"
         raise InvalidInputError(
             f"queue {queue.name!r} is not declared as ordered, so other workers could break the order: "
-            f"omit --ordered (in Python, ordered=), or have a room owner run `{command} --ordered{handles}`"
+            f"omit --ordered (in Python, ordered=False), "
+            f"or ask a room owner to run `{command} --ordered{handles}`"
         )
     raise InvalidInputError(
         f"queue {queue.name!r} is ordered, and this worker would break the order: "
@@ -79,18 +82,21 @@ def _check_is_declared(queue: QueueLog) -> None:
         return
     listed = binding.listed
     if queue.handle not in listed.workers:
-        problem = f"queue {queue.name!r} is run by {_join(listed.workers)}"
+        problem = f"queue {queue.name!r} is run by {_join(listed.workers)}, as {binding.signer} has declared"
         remedy = _advise_declaration(queue, listed.workers)
     else:
-        problem = f"this worker would ignore the results of {_join(listed.trusted - queue.workers)}"
+        problem = (
+            f"{binding.signer} has declared the workers of queue {queue.name!r}, "
+            f"but this worker would ignore the results of {_join(listed.trusted - queue.workers)}"
+        )
         options = " ".join(f"--worker {handle}" for handle in sorted(listed.trusted))
         remedy = f"if you trust them, pass {options} (in Python, workers=)"
-    raise InvalidInputError(f"{problem}, as {binding.signer} has declared, so jobs would run twice: {remedy}")
+    raise InvalidInputError(f"{problem}, so jobs would run twice: {remedy}")
 
 
 def _advise_declaration(queue: QueueLog, others: Set[str]) -> str:
     command = f"unibus queue workers {queue.session.log.id} --queue {queue.name}"
-    advice = f"to take the queue over, have a room owner run `{command} {queue.handle}`"
+    advice = f"to take the queue over, ask a room owner to run `{command} {queue.handle}`"
     if active := sorted(filter(queue.may_write, others)):
         advice += f"; to share its jobs, add {' '.join(active)} to that command"
     return f"{advice}; to run each job on every machine, give each machine a queue of its own"
@@ -175,7 +181,8 @@ async def declare_workers(queue: QueueLog, workers: Set[str], forget: Set[str], 
 
 def _check_handles(queue: QueueLog, workers: Set[str], forget: Set[str]) -> None:
     if not workers:
-        raise InvalidInputError("name the users who run the queue's workers")
+        problem = "would have no worker" if queue.declarations else "has no declared workers"
+        raise InvalidInputError(f"queue {queue.name!r} {problem}: check its name, and name the users who run it")
     for handle in sorted(workers | forget):
         if not queue.context.directory.owner_of(handle):
             raise InvalidInputError(f"{handle!r:.200} is not a user: correct it, or invite them first")

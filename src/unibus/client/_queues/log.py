@@ -121,6 +121,14 @@ class QueueLog:
         return self.trust.permits_work(self.handle)
 
     @property
+    def is_ordered(self) -> bool:
+        """A bot trusts no declaration, but must not work on a queue that its own user runs in order."""
+        if not self.ignores_declarations:
+            return self.trust.is_ordered
+        declarations = self.session.log.state.declarations.get(self.digest)
+        return bool(declarations and declarations[-1].listed.ordered and self.handle in declarations[-1].listed.workers)
+
+    @property
     def strangers(self) -> set[str]:
         """The other members who were seen working on a queue of this name."""
         return self._untrusted.difference(self.workers)
@@ -232,6 +240,9 @@ class QueueLog:
 
     def _report_stranger(self, handle: str) -> None:
         self._reported_strangers.add(handle)
+        was_declared = any(handle in declaration.listed.trusted for declaration in self.declarations[:-1])
+        if was_declared and handle not in self.declarations[-1].listed.trusted:
+            return  # the user was forgotten on purpose
         if len(self._reported_strangers) <= _MAX_NAMED_STRANGERS:
             log.warning(
                 "ignoring the claims of %s, who is not a listed worker of queue %s: "
@@ -456,7 +467,7 @@ class QueueLog:
         hint = "start a worker first"
         if strangers:
             hint += f", or if you trust {strangers}, add them with --worker (in Python, workers=)"
-            hint += ", or have a room owner run `unibus queue workers`" if self.explicit_workers is None else ""
+            hint += ", or ask a room owner to run `unibus queue workers`" if self.explicit_workers is None else ""
         elif erased := self.find_erased(range(MAX_NUMBER)):
             number, deleted_by = erased
             hint += f"; {deleted_by} deleted frame {number}, which may have held its events"

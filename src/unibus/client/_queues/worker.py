@@ -181,7 +181,7 @@ class Worker:
 
     @property
     def _may_work(self) -> bool:
-        return self._queue.may_work and self._queue.trust.is_ordered == self._limits.ordered
+        return self._queue.may_work and self._queue.is_ordered == self._limits.ordered
 
     @property
     def _is_stopping(self) -> bool:
@@ -304,7 +304,7 @@ class Worker:
         message = run.message
         is_repeat = message is not None and await retry_outages(partial(self._follower.repeats.is_repeat, message))
         if message is None:
-            reason = "it was deleted, or removed by retention, before it ran"
+            reason = "it was deleted, or removed by retention, before it finished"
             run.result = failures.refuse(job, label, job.sender, reason)
         elif is_repeat:
             log.info("skipped %s: an earlier job has the same idempotency key", label)

@@ -28,6 +28,10 @@ def version_option[F: Callable[..., object]](program: str) -> Callable[[F], F]:
     return click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=show, help=text)
 
 
+class MayHoldSecret(click.types.StringParamType):
+    """The type of a parameter that `refuse_secrets` does not check."""
+
+
 class NameList(click.Argument):
     """An argument with several names, which together can resemble a recovery code: web01 web02 … web08.
 
@@ -54,13 +58,15 @@ def require_known(names: Sequence[str], known: Container[str], noun: str) -> Non
             )
 
 
-def refuse_secrets(command: click.Command, allowed: Container[str]) -> None:
-    """Make each parameter of `command` refuse a value that contains a secret, unless its name is `allowed`.
+def refuse_secrets(command: click.Command, allowed: Container[str] = ()) -> None:
+    """Make each parameter of `command` refuse a value that contains a secret.
+
+    A parameter is exempt if its type is `MayHoldSecret`, or if its name is `allowed`.
 
     Hiding secrets in errors is not enough: a command could succeed, and show the secret as a file's or room's name.
     """
     for param in command.params:
-        if param.name not in allowed:
+        if not (isinstance(param.type, MayHoldSecret) or param.name in allowed):
             param.callback = partial(_check_value, param.callback)
 
 

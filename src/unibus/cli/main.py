@@ -22,7 +22,7 @@ from unibus.cli.context import CliContext, OutputPath
 from unibus.cli.output import print_error, print_note, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt, pause_gc
 from unibus.errors import UnibusError, UnknownUserError
-lazy from unibus.cli.text_arguments import LocaleText
+lazy from unibus.cli.text_arguments import TEXT
 
 PROGRAM = "unibus"
 USAGE_ERROR_CODE = "usage"
@@ -76,17 +76,6 @@ _SECTIONS = {
     },
 }
 """The sections of --help, with each command's module and summary."""
-_SECRET_PARAMETERS = {"token", "invite", "ping_url", "recipients"}  # a backup has its own error for a private key
-_CONTENT_PARAMETERS = {"text", "title", "link", "question", "choices", "code", "diff", "arguments", "words"}
-"""Their values go to a room or to another program, and may contain anything."""
-_ALERT_PARAMETERS = {"tags", "firing", "resolved"}
-"""Monitors generate their values. An alert must not be lost because a value resembles a recovery code."""
-_MAY_HOLD_SECRETS = _SECRET_PARAMETERS | _CONTENT_PARAMETERS | _ALERT_PARAMETERS
-_ROOM_PARAMETERS = {"room", "rooms", "read", "write"}
-_TEXT_PARAMETERS = (
-    _ROOM_PARAMETERS | _ALERT_PARAMETERS | {"name", "text", "title", "question", "choices", "code", "diff"}
-)
-"""Their values are never paths, which must keep their bytes."""
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 
 
@@ -189,17 +178,17 @@ def group(context: click.Context, /, **_options: object) -> None:
     context.obj = CliContext(context.params)
 
 
-refuse_secrets(group, _MAY_HOLD_SECRETS)
+refuse_secrets(group)
 
 
 @cache  # click looks a command up several times
 def _prepare_command(command: click.Command) -> None:
     """Make `command` and its subcommands accept the global options and the locale's text, and refuse secrets."""
-    _accept_global_options(command)
     for param in command.params:
-        if param.name in _TEXT_PARAMETERS and param.type is click.STRING:
-            param.type = LocaleText()
-    refuse_secrets(command, _MAY_HOLD_SECRETS)
+        if param.type is click.STRING:
+            param.type = TEXT
+    _accept_global_options(command)
+    refuse_secrets(command)
     if isinstance(command, click.Group):
         for subcommand in command.commands.values():
             _prepare_command(subcommand)

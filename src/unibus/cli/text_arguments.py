@@ -13,6 +13,7 @@ import click
 
 from unibus._util.decoding import decode_text, is_binary, is_utf8
 from unibus._util.platforms import WINDOWS
+from unibus._util.usage import MayHoldSecret
 from unibus.cli.output import print_note
 
 _OPTION = re.compile(r"--?|-[A-Za-z]|--[A-Za-z][A-Za-z-]*(=.*)?", re.DOTALL)
@@ -61,13 +62,31 @@ class TextCommand(click.Command):
                 option = arg.partition("=")[0]
 
 
-class LocaleText(click.types.StringParamType):
+class _LocaleText(click.types.StringParamType):
     """A value that is text and never a path. Python decodes arguments as UTF-8, whatever the locale."""
 
-    def convert(self, value: str, _param: click.Parameter | None, _ctx: click.Context | None) -> str:
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Decode a value that is not UTF-8 in the locale's encoding. Bytes that this lacks too stay escaped."""
-        data = value.encode(errors="surrogateescape")
-        return value if is_utf8(data) else data.decode(locale.getencoding(), "surrogateescape")
+        text = super().convert(value, param, ctx)
+        data = text.encode(errors="surrogateescape")
+        return text if is_utf8(data) else data.decode(locale.getencoding(), "surrogateescape")
+
+
+class _Content(_LocaleText, MayHoldSecret):
+    pass
+
+
+TEXT = _LocaleText()
+"""The type of a parameter that declares none. It refuses a value that contains a secret.
+
+A parameter that can name a file must be a `click.Path` or `click.UNPROCESSED`, which keep the name's bytes.
+"""
+CONTENT = _Content()
+"""Text that goes to a room. An alert must not be lost because its text or a tag resembles a recovery code."""
+SECRET = MayHoldSecret()
+"""A value that is meant to be a secret, or whose command has its own error for a secret."""
+VERBATIM = MayHoldSecret()
+"""Any bytes that go to another program, such as a file's name."""
 
 
 def encode_arguments(arguments: Iterable[str]) -> bytes:

@@ -21,6 +21,7 @@ from unibus._util.platforms import require_node_support
 from unibus.cli.context import CliContext, in_server_option, pass_cli, run, run_with_cleanup
 from unibus.cli.hosted import command as hosted_command
 from unibus.cli.output import examples, format_time, print_note, print_qr, sanitize, with_global_options
+from unibus.cli.text_arguments import SECRET
 from unibus.errors import ConstraintError, InvalidInputError, UnavailableError, UnibusError
 lazy from unibus import Client
 lazy from unibus._util.tasks import BackgroundTasks
@@ -67,6 +68,7 @@ def _parse_ping_url(_context: click.Context, _option: click.Parameter, text: str
 
 ping_url_option = click.option(
     "--ping-url",
+    type=SECRET,
     metavar="URL",
     envvar=PING_URL_VARIABLE,
     show_envvar=True,

@@ -27,6 +27,7 @@ from unibus.cli.output import (
     sanitize,
     with_global_options,
 )
+from unibus.cli.text_arguments import CONTENT
 from unibus.errors import InvalidInputError, NotFoundError, UnknownUserError
 from unibus.model.sizes import format_size, parse_size
 lazy from unibus._util.addresses import is_local, try_parse_base_url
@@ -335,7 +336,7 @@ def list_tokens(cli: CliContext) -> None:
     ),
 )
 @click.argument("name")
-@click.argument("text", metavar="SCHEDULE")
+@click.argument("text", type=CONTENT, metavar="SCHEDULE")
 @_zone_option
 @_grace_option
 @pass_cli

@@ -35,6 +35,7 @@ from unibus.apps.hook.calls import MAX_INPUT_BYTES, ToolCall, build_card, build_
 from unibus.apps.hook.prompts import Fallback, can_step_aside, find_fallback
 from unibus.cli.context import CLUSTER_REQUEST_TIMEOUT, REQUEST_TIMEOUT, CliContext, pass_cli, run, run_with_cleanup
 from unibus.cli.output import examples, format_table, note_hosts, print_line, print_note, sanitize
+from unibus.cli.text_arguments import SECRET
 from unibus.cli.users.join import redeem_invite
 from unibus.errors import (
     CertificateRejectedError,
@@ -94,7 +95,10 @@ def command() -> None:
 @click.option("--always", is_flag=True, help="Ask before every command and file change, even in an unattended mode.")
 @timeout_option
 @click.option(
-    "--invite", metavar="TOKEN", help="Join the bus with this invite. Use - to read the invite from standard input."
+    "--invite",
+    type=SECRET,
+    metavar="TOKEN",
+    help="Join the bus with this invite. Use - to read the invite from standard input.",
 )
 @click.option("--name", metavar="NAME", help="The agent's user and profile.  [default: AGENT-HOSTNAME]")
 @pass_cli

@@ -105,7 +105,7 @@ def remove(cli: CliContext, node: str) -> None:
         "unibus --ca deploy/tls/ca.crt cluster posture deploy/cluster/nodes.env",
     ),
 )
-@click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
+@click.argument("nodes", type=click.UNPROCESSED, nargs=-1, metavar="URL...|NODES.ENV")
 @click.option("--require-ha", is_flag=True, help="Also exit with status 1 if the bus is not highly available.")
 @pass_cli
 @click.pass_context

@@ -7,6 +7,7 @@ import click
 from unibus.cli.context import CliContext, OutputPath, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
+from unibus.cli.text_arguments import SECRET
 from unibus.model.sizes import format_size
 lazy from unibus.ops.backups.bus import BusBackup
 
@@ -21,6 +22,7 @@ lazy from unibus.ops.backups.bus import BusBackup
 @click.option(
     "--encrypt-to",
     "recipients",
+    type=SECRET,
     multiple=True,
     metavar="RECIPIENT",
     help="Encrypt FILE with the age program. RECIPIENT is an age or SSH public key, or a file that lists such "

@@ -10,7 +10,7 @@ from unibus.cli.context import CliContext, pass_cli, run_with_cleanup
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
 from unibus.cli.rooms.queue import FAILED_STATUS, TIMEOUT_STATUS
 from unibus.cli.rooms.send import open_room
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import CONTENT, TextCommand
 
 
 @click.command(
@@ -24,13 +24,14 @@ from unibus.cli.text_arguments import TextCommand
     ),
 )
 @click.argument("room")
-@click.argument("question")
+@click.argument("question", type=CONTENT)
 @click.option("--from", "approvers", metavar="HANDLE", multiple=True, help="A member who may answer. Repeatable.")
-@click.option("--code", metavar="TEXT", help="A command or other code to show below the question.")
-@click.option("--diff", metavar="TEXT", help="A change to show below the question, in place of --code.")
+@click.option("--code", type=CONTENT, metavar="TEXT", help="A command or other code to show below the question.")
+@click.option("--diff", type=CONTENT, metavar="TEXT", help="A change to show below the question, in place of --code.")
 @click.option(
     "--choice",
     "choices",
+    type=CONTENT,
     metavar="LABEL",
     multiple=True,
     help="An answer to offer in place of approve and deny. Give two to six choices.",

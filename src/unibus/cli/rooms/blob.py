@@ -50,7 +50,7 @@ def command() -> None:
     epilog=examples("unibus blob put ops report.pdf", "tar cz reports | unibus blob put ops - --name reports.tgz"),
 )
 @click.argument("room")
-@click.argument("path")
+@click.argument("path", type=click.UNPROCESSED)
 @click.option("--name", help="Name shown to members. Required if PATH is -.  [default: the file's name]")
 @click.option("--type", "media_type", help="Media type, such as image/png.")
 @pass_cli

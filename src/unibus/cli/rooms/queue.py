@@ -27,7 +27,7 @@ from unibus.cli.output import (
     sanitize,
     text_or_base64,
 )
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import VERBATIM, TextCommand
 from unibus.errors import InvalidInputError, JobError, NotFoundError, ReplyTimeoutError, UnlistedWorkersError
 lazy from unibus import Client, Message, PublishFuture, Receipt, Room
 lazy from unibus.apps.queue_watch import QueueWatcher
@@ -82,7 +82,7 @@ def command() -> None:
     ),
 )
 @click.argument("room")
-@click.argument("text", nargs=-1, type=click.UNPROCESSED)  # a job can be the name of a file, which must keep its bytes
+@click.argument("text", nargs=-1, type=VERBATIM)
 @queue_options
 @click.option("--file", type=Path, metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
 @click.option("--timeout", type=click.FloatRange(min=0), help="Seconds to wait. By default there is no limit.")

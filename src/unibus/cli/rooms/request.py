@@ -4,7 +4,7 @@ import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, sanitize, text_or_base64
-from unibus.cli.text_arguments import TextCommand, encode_arguments
+from unibus.cli.text_arguments import CONTENT, TextCommand, encode_arguments
 
 
 @click.command(
@@ -14,7 +14,7 @@ from unibus.cli.text_arguments import TextCommand, encode_arguments
 )
 @click.argument("room")
 @click.argument("handle")
-@click.argument("text", nargs=-1, required=True)
+@click.argument("text", type=CONTENT, nargs=-1, required=True)
 @click.option(
     "--timeout",
     type=click.FloatRange(min=0.1, max=3600),

@@ -23,7 +23,7 @@ from unibus.cli.output import (
     with_global_options,
 )
 from unibus.cli.rooms.cursors import cursors
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import CONTENT, TextCommand
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ConstraintError, InvalidInputError, NotFoundError, UnibusError, VerificationError
 from unibus.model.names import check_room_id
@@ -391,7 +391,7 @@ def role(cli: CliContext, room: str, handle: str, role: RoomRole) -> None:
 
 @command.command("topic", cls=TextCommand, epilog=examples("unibus room topic ops 'On call: bob'"))
 @click.argument("room")
-@click.argument("text", required=False)
+@click.argument("text", type=CONTENT, required=False)
 @pass_cli
 def topic(cli: CliContext, room: str, text: str | None) -> None:
     """Show or set a room's topic.

@@ -35,7 +35,7 @@ from unibus.cli.output import (
 )
 from unibus.cli.rooms.send_tally import SendTally
 from unibus.cli.standard_input import read_line_batches, read_lines, read_whole
-from unibus.cli.text_arguments import TextCommand, encode_arguments
+from unibus.cli.text_arguments import CONTENT, TextCommand, encode_arguments
 from unibus.errors import UnavailableError, UnibusError
 from unibus.errors._redaction import redact
 from unibus.model import alerts
@@ -73,22 +73,26 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
     ),
 )
 @click.argument("room")
-@click.argument("text", nargs=-1)
+@click.argument("text", type=CONTENT, nargs=-1)
 @click.option("--whole", is_flag=True, help="Send all of standard input as one message.")
 @click.option("--confirm", is_flag=True, help="Print each line's result as soon as it is stored, instead of a total.")
-@click.option("--file", metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
+@click.option(
+    "--file", type=click.UNPROCESSED, metavar="PATH", help="Upload this file and attach it. TEXT is then optional."
+)
 @click.option("--reply-to", metavar="ID", help="Reply to the message with this id, which `unibus --json tail` shows.")
-@click.option("--title", help="Send an alert with this title.")
+@click.option("--title", type=CONTENT, help="Send an alert with this title.")
 @click.option("--priority", metavar="PRIORITY", multiple=True, help="1 to 5, min, low, default, high or urgent.")
-@click.option("--tag", "tags", metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
-@click.option("--link", metavar="URL", help="The http or https address that a click on the alert opens.")
+@click.option("--tag", "tags", type=CONTENT, metavar="TAG", multiple=True, help="A tag for the alert. Repeatable.")
+@click.option("--link", type=CONTENT, metavar="URL", help="The http or https address that a click on the alert opens.")
 @click.option(
     "--firing",
+    type=CONTENT,
     metavar="NAME",
     help="Open or update the alert with this name. The alert stays open until it is resolved.",
 )
 @click.option(
     "--resolved",
+    type=CONTENT,
     metavar="NAME",
     help="Quietly close the alert with this name. Standard input is read only with --whole.",
 )

@@ -4,7 +4,7 @@ import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
-from unibus.cli.text_arguments import TextCommand, encode_arguments
+from unibus.cli.text_arguments import CONTENT, TextCommand, encode_arguments
 
 
 @click.command(
@@ -13,7 +13,7 @@ from unibus.cli.text_arguments import TextCommand, encode_arguments
     epilog=examples('unibus signal ops "bob is typing"'),
 )
 @click.argument("room")
-@click.argument("text", nargs=-1, required=True)
+@click.argument("text", type=CONTENT, nargs=-1, required=True)
 @pass_cli
 def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
     """Send TEXT to the members of ROOM who are currently listening.

@@ -13,7 +13,7 @@ from unibus.cli.output import examples, print_note
 from unibus.cli.rooms.job_process import Watchdogs, run_job
 from unibus.cli.rooms.queue import queue_options
 from unibus.cli.rooms.tail.command import parse_since
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import VERBATIM, TextCommand
 from unibus.errors import InvalidInputError
 lazy from unibus.client.worker_process import work_until_signal
 
@@ -30,7 +30,7 @@ INVALID_DATA_STATUS = 65  # EX_DATAERR of sysexits.h
     ),
 )
 @click.argument("room")
-@click.argument("arguments", nargs=-1, required=True, metavar="-- COMMAND...")
+@click.argument("arguments", type=VERBATIM, nargs=-1, required=True, metavar="-- COMMAND...")
 @queue_options
 @click.option("--concurrency", type=click.IntRange(1, 1000), default=1, show_default=True, help="Jobs to run at once.")
 @click.option("--ordered", is_flag=True, help="Start a job only when all earlier jobs have ended, on any worker.")

@@ -23,7 +23,7 @@ from unibus.cli.service.steps import (
     open_manager,
     require_package,
 )
-from unibus.cli.text_arguments import TextCommand
+from unibus.cli.text_arguments import SECRET, VERBATIM, TextCommand
 from unibus.cli.ui import PING_URL_VARIABLE, add_menu_entry, check_public_url, host_users_option, ping_url_option
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.errors import ConstraintError, InvalidInputError, NotFoundError
@@ -204,7 +204,7 @@ def install_ui(
     ),
 )
 @click.argument("name")
-@click.argument("words", metavar="-- COMMAND...", nargs=-1, required=True)
+@click.argument("words", type=VERBATIM, metavar="-- COMMAND...", nargs=-1, required=True)
 @pass_cli
 def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
     """Run a bot or a worker in the current directory. The bot uses the profile NAME unless you pass --profile.
@@ -234,12 +234,16 @@ def install_bot(cli: CliContext, name: str, words: tuple[str, ...]) -> None:
 @click.option(
     "--encrypt-to",
     "recipients",
+    type=SECRET,
     multiple=True,
     metavar="RECIPIENT",
     help="An age or SSH public key, or a file that lists such keys. Repeatable. Later runs keep this setting.",
 )
 @click.option(
-    "--directory", metavar="DIR", help="Where to put the backups. Default: the previous setting, or else ~/backups."
+    "--directory",
+    type=click.UNPROCESSED,
+    metavar="DIR",
+    help="Where to put the backups. Default: the previous setting, or else ~/backups.",
 )
 @click.option(
     "--keep", type=click.IntRange(1), help="How many backups to keep. Default: the previous setting, or else 30."

@@ -20,6 +20,7 @@ from unibus.cli.output import (
     sanitize,
     with_global_options,
 )
+from unibus.cli.text_arguments import SECRET
 from unibus.cli.users.recovery_code import recovery_file_option, run_with_code
 from unibus.crypto.invites import read_token
 from unibus.errors import ConstraintError, InvalidInputError, UnibusError
@@ -217,7 +218,7 @@ def invites(cli: CliContext) -> None:
 
 
 @click.command("withdraw")
-@click.argument("invite")
+@click.argument("invite", type=SECRET)
 @pass_cli
 def withdraw(cli: CliContext, invite: str) -> None:
     """Withdraw an unused invite.

@@ -13,6 +13,7 @@ from unibus._util.text import unwrap
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
 from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.standard_input import answers
+from unibus.cli.text_arguments import SECRET
 from unibus.cli.users.profile import print_enrollment
 from unibus.errors import InvalidInputError, UnavailableError
 lazy from unibus._util.addresses import is_local
@@ -47,7 +48,7 @@ def _build_options(cli: CliContext, token: DecodedToken) -> dict[str, Any]:
 
 
 @click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
-@click.argument("token")
+@click.argument("token", type=SECRET)
 @click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
 @pass_cli
 def command(cli: CliContext, token: str, handle: str | None) -> None:
@@ -77,7 +78,7 @@ def redeem_invite(cli: CliContext, text: str, name: str) -> unibus.Profile:
 
 
 @click.command("link", epilog=examples("unibus device link unibus-link1.…"))
-@click.argument("token")
+@click.argument("token", type=SECRET)
 @click.option("--created-by-me", is_flag=True, help="Do not ask where the token came from.")
 @pass_cli
 def link(cli: CliContext, token: str, *, created_by_me: bool) -> None:

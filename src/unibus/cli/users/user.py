@@ -38,7 +38,7 @@ def _read_card(card: str) -> str:
 
 @command.command("add", epilog=examples("unibus user add bob bob.card"))
 @click.argument("handle")
-@click.argument("card")
+@click.argument("card", type=click.UNPROCESSED)
 @role_option
 @recovery_file_option
 @click.option(

@@ -12,7 +12,7 @@ import aiohttp
 from yarl import URL
 
 from unibus._errors import UnreachableError, describe_errno
-from unibus._util.connector import Connector, describe_proxy_failure
+from unibus._transport.connector import Connector, describe_proxy_failure
 from unibus._util.proxy import proxy_for
 from unibus._util.tls import create_client_context
 from unibus.errors import InvalidInputError

@@ -25,7 +25,7 @@ from unibus._errors import (
     UnrecognizedError,
     describe_errno,
 )
-from unibus._util.connector import Connector, describe_proxy_failure
+from unibus._transport.connector import Connector, describe_proxy_failure
 from unibus._util.proxy import proxy_for
 from unibus._util.tasks import check_loop, running_loop
 from unibus.client._http.line import Line, NodeCaContext, load_node_ca, uses_node_ca

@@ -30,8 +30,8 @@ from pydantic import BaseModel, Field, ValidationError, field_validator
 from yarl import URL
 
 from unibus._errors import UnreachableError
+from unibus._transport.connector import Connector, open_socket
 from unibus._util.addresses import try_parse_ip
-from unibus._util.connector import Connector, open_socket
 from unibus._util.proxy import proxy_for
 from unibus._util.text import sanitize, shorten
 from unibus.apps import outbound

@@ -34,7 +34,7 @@ ROWS = {
     36: ["encrypted_line"],
     37: ["jobs"],
     38: ["idle_workers", "commands", "message_cpu"],
-    39: ["keyed_sends", "batches"],
+    39: ["keyed_sends", "ordered_queue", "batches"],
 }
 # --quick runs these only if --rows names them.
 SLOW_ROWS = {4, 5, 6, 9, 12, 16, 18, 19, 21, 22, 23, 24, 25, 27, 29, 32, 33, 34, 35, 36, 37, 38, 39}

@@ -38,7 +38,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
             yield Case(
                 (Metric(f"empty jobs, 4 workers, {concurrency} at once each", "jobs/s"),),
                 (
-                    Variant("unibus", partial(_job_rate, room, plan.jobs)),
+                    Variant("unibus", partial(measure_job_rate, room, plan.jobs)),
                     Variant("JetStream work queue, synced", partial(_reference_rate, nats, plan.jobs), (">= 0.5",)),
                 ),
                 timeout=120,
@@ -48,13 +48,13 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
         yield Case(
             (Metric("100 ms jobs, 8 workers", "jobs/s"),),
             (
-                Variant("unibus", partial(_job_rate, many, plan.slow_jobs)),
-                Variant("one worker", partial(_job_rate, one, plan.slow_jobs // 8), (">= 6",)),
+                Variant("unibus", partial(measure_job_rate, many, plan.slow_jobs)),
+                Variant("one worker", partial(measure_job_rate, one, plan.slow_jobs // 8), (">= 6",)),
             ),
         )
     used, empty = await create_room(testbed, "used"), await create_room(testbed, "unused")
     async with run_workers(testbed, used, 1, CONCURRENCIES[-1]):
-        await _job_rate(used, plan.finished_jobs)
+        await measure_job_rate(used, plan.finished_jobs)
     yield Case(
         (Metric(f"worker start after {plan.finished_jobs:,} jobs", "ms"),),
         (
@@ -81,13 +81,14 @@ async def _run_all(testbed: Testbed, count: int, *arguments: str) -> AsyncIterat
 
 
 def run_workers(
-    testbed: Testbed, room: Room, count: int, concurrency: int, seconds: float = 0
+    testbed: Testbed, room: Room, count: int, concurrency: int, seconds: float = 0, *, ordered: bool = False
 ) -> AbstractAsyncContextManager[None]:
     identity = str(testbed.directory / "worker.nk")
-    return _run_all(testbed, count, "unibus", testbed.url, identity, room.id, str(concurrency), str(seconds))
+    options = (str(concurrency), str(seconds), "ordered" if ordered else "unordered")
+    return _run_all(testbed, count, "unibus", testbed.url, identity, room.id, *options)
 
 
-async def _job_rate(room: Room, jobs: int) -> Sample:
+async def measure_job_rate(room: Room, jobs: int) -> Sample:
     """Time from the first job's submission to the last one's reply. Jobs start in order."""
     started = time.perf_counter()
     for _ in range(jobs - 1):

@@ -12,7 +12,7 @@ QUEUE = "bench"
 STREAM, SUBJECT = "JOBS", "jobs"
 
 
-async def work(url: str, identity: str, room: str, concurrency: str, seconds: str) -> None:
+async def work(url: str, identity: str, room: str, concurrency: str, seconds: str, order: str = "unordered") -> None:
     async def run_job(job: unibus.Message) -> str | None:
         if float(seconds):
             await asyncio.sleep(float(seconds))
@@ -20,7 +20,12 @@ async def work(url: str, identity: str, room: str, concurrency: str, seconds: st
 
     async with unibus.connect(url, identity) as client:
         queue = (await client.room(room)).queue(QUEUE)
-        await queue.work(run_job, concurrency=int(concurrency), on_ready=lambda: print("ready", flush=True))
+        await queue.work(
+            run_job,
+            concurrency=int(concurrency),
+            ordered=order == "ordered",
+            on_ready=lambda: print("ready", flush=True),
+        )
 
 
 async def consume(url: str, concurrency: str) -> None:

@@ -1,1 +1,1 @@
-"""aiohttp and nats-py, hardened against hostile peers: the shared HTTP listener, its limits, and the NATS client."""
+"""aiohttp and nats-py, hardened against hostile peers: the shared HTTP listener and connector, and the NATS client."""

@@ -33,10 +33,10 @@ def command() -> None:
 )
 @pass_cli
 def confirm(cli: CliContext, digest: str | None, data_dir: Path) -> None:
-    """Confirm the node's new key, so that other machines accept the node (admins only).
+    """Confirm the node's new key (admins only).
 
-    On any machine, pass the DIGEST that the node has written to its log. On the node's host, you can omit DIGEST, and
-    the command reads the key from the data directory.
+    Other machines accept the node only with a confirmed key. On any machine, pass the DIGEST that the node has written
+    to its log. On the node's host, you can omit DIGEST, and the command reads the key from the data directory.
 
     Never use a digest that reached you any other way: whoever holds that key could impersonate the node.
     """

@@ -77,7 +77,7 @@ def test_old_programs_beside_questions_alerts_and_a_hosted_user(old: Path, daemo
 
         home.run("init ada --token-file ../data/bootstrap-token")
         old_home.run("gateway init --room ops")
-        token = old_home.run("gateway token add both --read ops --write ops", "gateway")[0]["token"]
+        token = old_home.run("gateway token add both --user gateway --read ops --write ops", "gateway")[0]["token"]
         for handle in ("echo", "worker"):
             old_home.run(f"join {home.run(f'user invite --handle {handle}')[0]['token']}", handle)
             home.run(f"room add ops {handle}")

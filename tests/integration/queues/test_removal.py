@@ -306,7 +306,7 @@ async def test_deleting_ordinary_messages_holds_no_job_back(open_as: Open, handl
         while (await read_events(alice))[-1].position < reply:  # noqa: ASYNC110 - a renewal
             await asyncio.sleep(0.02)
         await erase(alice, await alice.frame_messages(reply))
-        while sum(b"checkpoint" in event.data for event in await read_events(alice)) < 2:  # noqa: ASYNC110
+        while sum(b"checkpoint" in event.data for event in await read_events(alice)) < 2:  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.02)
     await erase(alice, await alice.frame_messages(await bob.send("deleted by an owner")))
     await erase(room, await room.frame_messages(await room.send("deleted by the worker's user")))

@@ -35,7 +35,7 @@ def code_of(response) -> str:
     return body["link"].partition("#code=")[2]
 
 
-async def test_a_withdrawn_link_is_replaced_by_one_for_the_new_rooms(site: Site) -> None:  # noqa: F811
+async def test_a_withdrawn_link_is_replaced_by_one_for_the_new_rooms(site: Site) -> None:  # noqa: F811 - a fixture
     family = await call(site.owner, "rooms", name="family")
     first = await site.invite(site.owner, "bob")
     assert "is still open" in (await invite_again(site, "bob"))[1]["message"]
@@ -58,7 +58,7 @@ async def test_a_withdrawn_link_is_replaced_by_one_for_the_new_rooms(site: Site)
     assert "already has an account" in (await invite_again(site, "bob"))[1]["message"]
 
 
-async def test_an_expired_link_is_replaced(site: Site) -> None:  # noqa: F811
+async def test_an_expired_link_is_replaced(site: Site) -> None:  # noqa: F811 - a fixture
     await site.invite(site.owner, "aunt")
     later = time.time() + LINK_TTL + 60
     with mock.patch("unibus.apps.pager.phones.pairing.time", time=lambda: later):
@@ -68,7 +68,7 @@ async def test_an_expired_link_is_replaced(site: Site) -> None:  # noqa: F811
     assert (invite["state"], invite["expires"]) == ("open", pytest.approx(later + LINK_TTL, abs=1))
 
 
-async def test_an_invite_keeps_its_state_when_its_user_is_revoked(site: Site) -> None:  # noqa: F811
+async def test_an_invite_keeps_its_state_when_its_user_is_revoked(site: Site) -> None:  # noqa: F811 - a fixture
     await site.host(site.owner, "gran")
     await site.invite(site.owner, "kid")
     for handle, state in (("gran", "used"), ("kid", "withdrawn")):

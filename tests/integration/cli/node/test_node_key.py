@@ -149,7 +149,7 @@ async def test_whole_server_reports_an_unconfirmed_key_beside_its_parts(
     health = ServerHealth(SimpleNamespace(account=SimpleNamespace(profile=None)), lambda: True)
     monkeypatch.setattr(health, "_layout", layout)
     monkeypatch.setattr(health, "_report_self_test", lambda: {"cause": None})
-    report = await health._check_health()  # noqa: SLF001
+    report = await health._check_health()  # noqa: SLF001 - not public
     assert report["parts"] == {"node": "ok", "interface": "ok"}
     assert (report["status"], report["node_key"]) == ("degraded", "unconfirmed")
 

@@ -17,11 +17,12 @@ from unibus.deploy.ports import free_ports
 from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
 TIMEOUT = 100.0  # seconds
+# Words in each part's command line: as a forked process, and after a restart.
 _COMMAND_MARKS = {
-    "node": b"\0unibus.server.daemon\0",
-    "gateway": b"\0gateway\0",
-    "interface": b"\0ui\0",
-    "caddy": b"\0caddyfile\0",
+    "node": (b"unibus node\0", b"\0unibus.server.daemon\0"),
+    "gateway": (b"unibus gateway\0", b"\0gateway\0"),
+    "interface": (b"unibus interface\0", b"\0ui\0"),
+    "caddy": (b"\0caddyfile\0",),
 }
 
 
@@ -126,7 +127,9 @@ class Server:
         for child in children:
             with suppress(OSError):
                 command = Path(f"/proc/{child}/cmdline").read_bytes()
-                pids.update({name: int(child) for name, mark in _COMMAND_MARKS.items() if mark in command})
+                for name, marks in _COMMAND_MARKS.items():
+                    if any(mark in command for mark in marks):
+                        pids[name] = int(child)
         return pids
 
     def signal(self, part: str, number: int) -> None:

@@ -18,8 +18,9 @@ lazy from unibus._machine.sd_notify import feed_watchdog, send_fields, socket_ad
 lazy from unibus._machine.server_layout import ServerLayout
 lazy from unibus.apps._setup_link import renew_link
 lazy from unibus.ops.serve import checks, container
-lazy from unibus.ops.serve.server import NAME, run_server
+lazy from unibus.ops.serve.server import NAME, SPARE_COUNT, run_server
 lazy from unibus.ops.serve.settings import Settings, choose_address
+lazy from unibus.ops.serve.spares import Spare, fork_spares
 lazy from unibus.server.daemon.config.proxy import parse_trusted_proxies
 
 
@@ -100,6 +101,7 @@ def command(
     if not (domain or url):
         checks.check_default_address(layout)
     networks = parse_trusted_proxies(trusted_proxies).networks
+    spares = click.get_current_context().with_resource(fork_spares(SPARE_COUNT))  # before a profile's keys are read
     owner = checks.find_profile(cli.profile_name)
     checks.check_profiles(owner, layout)
     if backups is None and layout.in_container:
@@ -114,10 +116,10 @@ def command(
         environment=dict(os.environ),
         backups=(backups or Path.home() / "backups").absolute(),
     )
-    run(_serve(cli, settings))
+    run(_serve(cli, settings, spares))
 
 
-async def _serve(cli: CliContext, settings: Settings) -> None:
+async def _serve(cli: CliContext, settings: Settings, spares: list[Spare]) -> None:
     def log(component: str, text: str) -> None:
         with suppress(OSError):  # a full disk or a closed pipe is no reason to stop serving
             cli.print_result({"part": component, "message": text}, f"{component:10} {text}")
@@ -131,7 +133,7 @@ async def _serve(cli: CliContext, settings: Settings) -> None:
             log(NAME, "stopping")
             server.cancel()
 
-    server = asyncio.create_task(run_server(settings, log, on_ready), name="server")
+    server = asyncio.create_task(run_server(settings, spares, log, on_ready), name="server")
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
             asyncio.get_running_loop().add_signal_handler(number, stop)

@@ -9,7 +9,8 @@ from unibus.ops.serve import logs
 from unibus.ops.serve.settings import Settings
 from unibus.ops.systemd import caddy, one_address
 
-_UNIBUS = (sys.executable, "-P", "-c", "from unibus.cli.start import command; command()")
+RUN_MODULE = (sys.executable, "-P", "-m")
+_UNIBUS = (*RUN_MODULE, "unibus")
 _NOT_INHERITED = {
     "NOTIFY_SOCKET",
     "WATCHDOG_PID",
@@ -49,7 +50,7 @@ def describe_node(settings: Settings) -> Component:
     defaults = one_address.node_settings(settings.address.origin, layout.ports)
     environment = defaults | _inherit(settings) | {"UNIBUS_DATA_DIR": str(layout.data_dir)}
     flags = settings.environment.get("UNIBUS_MEMBERSHIPD_FLAGS", "").split()  # as in its systemd unit
-    command = (sys.executable, "-P", "-m", "unibus.server.daemon", *flags)
+    command = (*RUN_MODULE, "unibus.server.daemon", *flags)
     return Component(
         "node", command, environment, f"{layout.node_url}/livez", logs.condense_node, start_timeout=NODE_START_TIMEOUT
     )

@@ -25,19 +25,22 @@ from unibus.ops.serve import checks, components
 from unibus.ops.serve.backups import take_backups
 from unibus.ops.serve.components import Component
 from unibus.ops.serve.settings import Settings
+from unibus.ops.serve.spares import Spare
 from unibus.ops.serve.supervisor import Log, Supervisor, log_internal_error, reap_orphans
 
 NAME = "serve"  # the source of the server's own log lines
+SPARE_COUNT = 3  # for the node, the web interface and the gateway
 # In seconds.
 _GATEWAY_POLL_INTERVAL = 0.5
 _DOMAIN_TIMEOUT = 10.0
 
 
-async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaitable[None]]) -> None:
+async def run_server(settings: Settings, spares: list[Spare], log: Log, on_ready: Callable[[], Awaitable[None]]) -> None:
     """Run the server until cancelled. Do not cancel it twice.
 
     Args:
         settings: The server's settings, whose owner must have passed `checks.check_profiles`.
+        spares: `SPARE_COUNT` processes for the components.
         log: Called with the components' warnings, and with notes about their restarts.
         on_ready: Called once each component has responded, or has failed for the first time.
 
@@ -58,7 +61,7 @@ async def run_server(settings: Settings, log: Log, on_ready: Callable[[], Awaita
         files.replace_if_changed(settings.layout.caddyfile_path, caddyfile)
         files.replace_if_changed(settings.layout.origin_path, settings.address.origin)
         try:
-            await _run_components(settings, components.describe_caddy(settings, caddy), log, on_ready)
+            await _run_components(settings, components.describe_caddy(settings, caddy), spares, log, on_ready)
         except ExceptionGroup as group:
             error: Exception = group
             while isinstance(error, ExceptionGroup):
@@ -96,7 +99,7 @@ def describe_start(settings: Settings) -> list[str]:
 
 
 async def _run_components(
-    settings: Settings, caddy: Component, log: Log, on_ready: Callable[[], Awaitable[None]]
+    settings: Settings, caddy: Component, spares: list[Spare], log: Log, on_ready: Callable[[], Awaitable[None]]
 ) -> None:
     # The node's task group ends last, because the other components need the node to finish their requests.
     async with asyncio.TaskGroup() as node_tasks, asyncio.TaskGroup() as tasks:
@@ -105,12 +108,14 @@ async def _run_components(
         proxy = Supervisor(caddy, log, is_required=True)
         tasks.create_task(proxy.run())
         if settings.has_node:
-            node = Supervisor(components.describe_node(settings), log, is_required=True)
+            node = Supervisor(components.describe_node(settings), log, spares.pop(), is_required=True)
             node_tasks.create_task(node.run())
             await _require_start(node)
         await _require_start(proxy)
-        interface = Supervisor(components.describe_interface(settings), log)
-        gateway = Supervisor(components.describe_gateway(settings), log)
+        interface = Supervisor(components.describe_interface(settings), log, spares.pop())
+        gateway = Supervisor(components.describe_gateway(settings), log, spares.pop() if has_gateway() else None)
+        for unused in spares:
+            unused.discard()
         tasks.create_task(interface.run())
         tasks.create_task(_run_gateway(gateway, settings.layout.ports.gateway))
         starting = [interface, gateway] if has_gateway() else [interface]

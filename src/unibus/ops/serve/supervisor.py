@@ -17,10 +17,12 @@ from unibus._errors import StartupError, describe_os_error
 from unibus._util.tasks import BackgroundTasks, backoff_delays, cancel_tasks
 from unibus.ops.serve.components import Component
 from unibus.ops.serve.logs import RepeatFilter
+from unibus.ops.serve.spares import Spare
 from unibus.server.broker.process import launch
 
 Log = Callable[[str, str], None]
 """A function that logs a line. Its arguments are the component's name and the line."""
+type _Process = asyncio.subprocess.Process | Spare
 _MAX_MISSES = 4  # failed checks in a row, after which a component counts as frozen
 # In seconds.
 _STOP_TIMEOUT = 30.0
@@ -58,6 +60,7 @@ class Supervisor:
     Args:
         component: The component to run.
         log: Called with the component's warnings, and with notes about its restarts.
+        spare: The component's first process. Without it, and for each restart, a new process is started.
         is_required: Whether the server needs the component to start. If so, a failed first start is not retried.
 
     Attributes:
@@ -65,10 +68,11 @@ class Supervisor:
             ended.
     """
 
-    def __init__(self, component: Component, log: Log, *, is_required: bool = False) -> None:
+    def __init__(self, component: Component, log: Log, spare: Spare | None = None, *, is_required: bool = False) -> None:
         self.component = component
         self.first_start: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._log = log
+        self._spare = spare
         self._is_required = is_required
         self._tasks = BackgroundTasks(partial(log_internal_error, log, component.name))
         self._watchdog = Watchdog()
@@ -105,9 +109,13 @@ class Supervisor:
             self._log(self.component.name, f"{outcome}; restarting it in {delay:g} s")
             await asyncio.sleep(delay)
 
-    async def _run_once(self) -> int:
+    async def _start(self) -> _Process:
+        if spare := self._spare:
+            self._spare = None
+            await spare.start(self.component, self._environment, _MAX_LINE_BYTES)
+            return spare
         try:
-            process = await asyncio.create_subprocess_exec(
+            return await asyncio.create_subprocess_exec(
                 *launch.command_prefix(),
                 *self.component.command,
                 env=self._environment,
@@ -119,6 +127,9 @@ class Supervisor:
             )
         except OSError as error:
             raise StartupError(f"cannot start the {self.component.name}: {describe_os_error(error)}") from error
+
+    async def _run_once(self) -> int:
+        process = await self._start()
         assert process.stderr is not None  # noqa: S101 - for the type checker
         copying = self._tasks.supervise(partial(self._copy_log, process.stderr), "copy the log")
         watching = self._tasks.supervise(partial(self._watch, process), "watch the process")
@@ -130,7 +141,7 @@ class Supervisor:
             await asyncio.wait([copying], timeout=_LOG_DRAIN_TIMEOUT)
             await cancel_tasks(copying)
 
-    async def _stop(self, process: asyncio.subprocess.Process) -> None:
+    async def _stop(self, process: _Process) -> None:
         _signal_group(process, signal.SIGTERM)
         _signal_group(process, signal.SIGCONT)
         try:
@@ -150,7 +161,7 @@ class Supervisor:
                 if text and repeats.passes(text, time.monotonic()):
                     self._log(self.component.name, text)
 
-    async def _watch(self, process: asyncio.subprocess.Process) -> None:
+    async def _watch(self, process: _Process) -> None:
         """Kill the process if it does not start, or stops responding."""
         timeout = aiohttp.ClientTimeout(_PROBE_TIMEOUT)
         async with aiohttp.ClientSession(timeout=timeout, connector=aiohttp.TCPConnector(force_close=True)) as http:
@@ -202,7 +213,7 @@ async def reap_orphans() -> None:
                 os.waitpid(zombie.si_pid, os.WNOHANG)  # noqa: ASYNC222 - does not block
 
 
-def _signal_group(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
+def _signal_group(process: _Process, number: signal.Signals) -> None:
     """Signal a component and its child processes. A surviving child could keep the component's standard error open."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, number)

@@ -20,16 +20,21 @@ def command_prefix() -> list[str]:
 
 
 def main(arguments: list[str]) -> None:
-    """Replace this process by the program in `arguments[1:]`; exit if `arguments[0]` is no longer the parent."""
+    """Replace this process by the program in `arguments[1:]`, whose parent must be `arguments[0]`."""
+    bind_to_parent(int(arguments[0]))
+    os.execv(arguments[1], arguments[1:])  # noqa: S606 - the launcher's purpose
+
+
+def bind_to_parent(parent: int) -> None:
+    """Make this process die with `parent`, and keep its files private. Exit if `parent` is already gone."""
     if sys.platform == "darwin":
-        _fork_watcher(int(arguments[0]))
+        _fork_watcher(parent)
     else:
         _set_parent_death_signal()
     # No signal is sent if the parent died before prctl; this process has then been reparented.
-    if os.getppid() != int(arguments[0]):
+    if os.getppid() != parent:
         sys.exit("the daemon exited before nats-server started")
-    os.umask(0o077)  # keep nats-server's files private
-    os.execv(arguments[1], arguments[1:])  # noqa: S606 - the launcher's purpose
+    os.umask(0o077)
 
 
 def _set_parent_death_signal() -> None:

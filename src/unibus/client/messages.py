@@ -3,8 +3,9 @@
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime
+from operator import attrgetter
 from typing import Any, NamedTuple, Protocol, Self, TypedDict, Unpack, overload
 
 from pydantic import BaseModel
@@ -562,6 +563,14 @@ class Message:
         if self._room is None:
             raise InvalidInputError("a copied message has no connection: use room.delete_message(message)")
         return await self._room.delete_message(self, whole_frame=whole_frame)
+
+
+message_values = attrgetter(*(item.name for item in fields(Message)))
+
+
+def copy_message[M: Message](message: Message, cls: type[M], **further: Any) -> M:
+    """Return a message as an instance of `cls`, which may have `further` fields."""
+    return cls(*message_values(message), **further)
 
 
 def frame_of(message: Message) -> FrameInfo:

@@ -21,10 +21,10 @@ from unibus.client.room import Room
 from unibus.client.worker_process import work_until_signal
 from unibus.errors import InvalidInputError, UnibusError
 from unibus.queues import JobMessage
-from unibus.sync import JobMessage as BlockingJobMessage
-from unibus.sync import WorkOptions, to_blocking_job
 from unibus.sync._log_handler import RoomHandler
 from unibus.sync._loop_thread import Executor
+from unibus.sync._queues import JobMessage as BlockingJobMessage
+from unibus.sync._queues import WorkOptions, to_blocking_job
 
 EXIT_TIMEOUT = 2.0  # seconds that the handlers' threads may outlive the worker
 MAX_SHUTDOWN_TIMEOUT = 604_800  # seconds

@@ -5,23 +5,21 @@ import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from operator import attrgetter
 from typing import Any, Literal, cast
 
 from pydantic_core import to_jsonable_python
 
 from unibus._util.durations import format_duration
 from unibus.client._queues.events import ClaimedJob
-from unibus.client.messages import Message, Receipt, SendOptions, due_of, from_unix_ms
+from unibus.client.messages import Message, Receipt, SendOptions, copy_message, due_of, from_unix_ms
 from unibus.crypto.encoding import load_json
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.headers import MESSAGE_ID
 from unibus.model.numbering import MAX_NUMBER
 
 MAX_DELAY_DAYS = 366
-message_values = attrgetter(*(item.name for item in fields(Message)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,11 +105,6 @@ def report_progress(job: JobMessage, value: object) -> None:
     except ValueError as error:
         raise InvalidInputError(f"cannot serialize the progress as JSON: {error}") from error
     on_progress(text if text.isprintable() else json.dumps(json.loads(text), separators=(",", ":")))
-
-
-def copy_message[M: Message](message: Message, cls: type[M], **further: Any) -> M:
-    """Return a message as an instance of `cls`, which may have `further` fields."""
-    return cls(*message_values(message), **further)
 
 
 def start_attempt(message: Message, attempt: int, on_progress: Callable[[str], None] | None) -> JobMessage:

@@ -84,6 +84,7 @@ def test_only_configuration_reads_the_environment() -> None:
         *one_per_program,
         *whole_server,
         *passes_it_on,
+        SOURCE / "ops/serve/spares.py",  # only replaces it, as `exec` would
         SOURCE / "_machine/sd_notify.py",
         SOURCE / "_machine/working_directory.py",  # only the shell's PWD
         SOURCE / "client/_http/line.py",  # only UNIBUS_ALLOW_PLAINTEXT, which applies to every profile

@@ -1,6 +1,7 @@
 """`unibus serve` with its real parts."""
 
 import json
+import os
 import signal
 import socket
 import ssl
@@ -21,6 +22,7 @@ from tests.support.processes import all_exited
 from tests.support.server import Server, send_request
 from unibus._util.files import read_text
 from unibus.apps.pager.self_test.certificate import read_validity
+from unibus.crypto.identity import IdentityKeys
 from unibus.ops.serve import probe
 
 pytestmark = pytest.mark.timeout(600)
@@ -62,6 +64,39 @@ def test_existing_bus_is_served_without_a_link(household: Household) -> None:
     for path in ("/metrics", "/metrics/", "/bus/metrics", "/bus/"):
         assert server.request("GET", path).status == 404
     assert server.shell.run_ok("--url", server.origin, "health", "--brief") == "ok\n"
+
+
+def test_forked_parts_have_names_and_share_no_pipe_or_key(tmp_path: Path) -> None:
+    server = Server(tmp_path)
+    server.create_bus()
+    seed = IdentityKeys.from_seed(server.shell.identity.read_text().strip()).signing.seed
+    with server.running():
+        server.wait_healthy(*PARTS)
+        processes = {part: Path(f"/proc/{server.pids()[part]}") for part in PARTS}
+        for part, process in processes.items():
+            assert (process / "cmdline").read_text().rstrip("\0") == f"unibus {part}"
+        logs = [(process / "fd/2").readlink() for process in processes.values()]
+        for process, log in zip(processes.values(), logs, strict=True):
+            assert set(list_open_files(process)) & set(logs) == {log}
+        assert holds_in_memory(processes["interface"], seed)  # so the search works
+        assert not holds_in_memory(processes["node"], seed)
+
+
+def list_open_files(process: Path) -> Iterator[Path]:
+    for descriptor in (process / "fd").iterdir():
+        with suppress(FileNotFoundError):  # closed meanwhile
+            yield descriptor.readlink()
+
+
+def holds_in_memory(process: Path, secret: bytes) -> bool:
+    with (process / "mem").open("rb", buffering=0) as memory:
+        for line in (process / "maps").read_text().splitlines():
+            addresses, permissions, *_ = line.split()
+            start, end = (int(address, 16) for address in addresses.split("-"))
+            with suppress(OSError):  # unmapped meanwhile
+                if permissions == "rw-p" and secret in os.pread(memory.fileno(), end - start, start):
+                    return True
+    return False
 
 
 def test_doctor_finds_the_gateway_and_no_thief(household: Household) -> None:
@@ -192,6 +227,8 @@ def test_first_start_with_a_domain_then_sigterm_and_sigkill(tmp_path: Path) -> N
     assert server.shell.run_error("serve").startswith(f"this server was last at {origin}, but now has no --domain")
     with server.running("--domain", domain) as process:
         assert wait_for_link(server) not in first_log
+        children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+        assert len(children) == len(server.pids()) == 3  # no process waits for a gateway
         process.kill()
     assert all_exited(tmp_path)
 

@@ -35,7 +35,9 @@ _GATEWAY_POLL_INTERVAL = 0.5
 _DOMAIN_TIMEOUT = 10.0
 
 
-async def run_server(settings: Settings, spares: list[Spare], log: Log, on_ready: Callable[[], Awaitable[None]]) -> None:
+async def run_server(
+    settings: Settings, spares: list[Spare], log: Log, on_ready: Callable[[], Awaitable[None]]
+) -> None:
     """Run the server until cancelled. Do not cancel it twice.
 
     Args:

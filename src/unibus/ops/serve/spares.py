@@ -1,7 +1,7 @@
 """Forks the components' first processes in advance, so that they share the memory and the CPU time of their imports.
 
 A spare is forked while the supervisor has no threads and has read no key, and waits until it is told what to run. A
-restart, or a gateway that is set up later, gets a new interpreter instead: the installed files may have changed by then.
+restart, or a gateway that is set up later, gets a new interpreter: the installed files may have changed by then.
 """
 
 import asyncio
@@ -23,11 +23,16 @@ from unibus.server.broker.process import launch
 _CONTEXT = multiprocessing.get_context("fork")
 # What at least two components import, and the supervisor does not.
 _SHARED_MODULES = (
+    "cryptography.x509",
     "uvloop",
     "unibus.apps._sources.management",
+    "unibus.client._attention.items",
+    "unibus.client._blobs.blobs",
+    "unibus.client._queues.queue",
     "unibus.client._reading.reader",
     "unibus.client.client",
     "unibus.model.api.health",
+    "unibus.model.backup",
 )
 _ARGUMENT_FIELDS = slice(45, 47)  # arg_start and arg_end in proc_pid_stat(5), counted from the field after the name
 
@@ -93,8 +98,8 @@ def _run_child(parent: int, orders: Connection, log: Connection, foreign: Sequen
     launch.bind_to_parent(parent)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     with Path(os.devnull).open("r+b") as null, log:
-        for descriptor, source in enumerate((null, null, log)):
-            os.dup2(source.fileno(), descriptor)
+        for descriptor, source in enumerate((null.fileno(), null.fileno(), log.fileno())):
+            os.dup2(source, descriptor)
     for end in foreign:
         end.close()
     with orders:

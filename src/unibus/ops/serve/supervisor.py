@@ -68,7 +68,9 @@ class Supervisor:
             ended.
     """
 
-    def __init__(self, component: Component, log: Log, spare: Spare | None = None, *, is_required: bool = False) -> None:
+    def __init__(
+        self, component: Component, log: Log, spare: Spare | None = None, *, is_required: bool = False
+    ) -> None:
         self.component = component
         self.first_start: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._log = log

@@ -16,6 +16,9 @@ STREAM = "ROOMS"
 STORED = "room.*.msg.*"
 ALL = "all"
 """The recipient of a signal to the whole room. No user has this name, because an nkey begins with `U`."""
+SLOW_HEARTBEAT_HEADER = "Unibus-Slow-Heartbeat"
+"""On a delivery request, allows the node to send idle heartbeats only every `SLOW_HEARTBEAT_INTERVAL` seconds."""
+SLOW_HEARTBEAT_INTERVAL = 30
 DELIVER = "deliver"
 FLOW_CONTROL = (f"$JS.FC.{STREAM}.*.*", f"$JS.FC.*.*.{STREAM}.*.*")
 

@@ -137,6 +137,7 @@ class BrokerConnection:
         used_rooms: Rooms that have used this connection.
         opening_slots: Limits the delivery requests in flight.
         closed_locally: Whether the client closed the connection on purpose.
+        quick_followers: The open deliveries that follow a room, and have the usual idle heartbeat.
         socket_error: The last network error.
     """
 
@@ -151,6 +152,7 @@ class BrokerConnection:
         self.used_rooms: set[str] = set()
         self.opening_slots = asyncio.Semaphore(MAX_OPENING_DELIVERIES)
         self.closed_locally = False
+        self.quick_followers: set[str] = set()  # tokens
         self.socket_error: OSError | None = None
         self._first_timeout_at: float | None = None
         self._deliveries_opening = 0
@@ -212,9 +214,9 @@ class BrokerConnection:
         self._upload_deadline = 0.0
         self._upload_watcher = None
 
-    async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
+    async def request(self, subject: str, body: bytes, timeout: float, headers: dict[str, str] | None = None) -> bytes:
         """Send a request and return the reply. Fails immediately if the connection closes."""
-        return (await self.run_until_closed(self.nats.request(subject, body, timeout=timeout))).data
+        return (await self.run_until_closed(self.nats.request(subject, body, timeout=timeout, headers=headers))).data
 
     @contextmanager
     def track_delivery_request(self) -> Iterator[Callable[[], int]]:

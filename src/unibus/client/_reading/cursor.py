@@ -38,6 +38,7 @@ class DeliveryReply(NamedTuple):
         lost_until: While a node reports a loss, the sequence after which nothing is missing.
         last_loss: The end of the latest loss without a discontinuity, even if no node reports that loss now, or 0.
         purged_through: The room's limits have removed its frames up to this sequence, or 0.
+        has_slow_heartbeat: Whether the node has granted the request for a slow idle heartbeat.
     """
 
     start: int
@@ -48,6 +49,7 @@ class DeliveryReply(NamedTuple):
     lost_until: int | None = None
     last_loss: int = 0
     purged_through: int = 0
+    has_slow_heartbeat: bool = False
 
     @property
     def intact_after(self) -> int:

@@ -11,9 +11,11 @@ from dataclasses import dataclass
 
 from unibus.errors import UpgradeRequiredError
 from unibus.model.numbering import CONTINUOUS, MAX_NUMBER, Numbering
+from unibus.model.subjects import SLOW_HEARTBEAT_INTERVAL
 
 IDLE_HEARTBEAT_INTERVAL = 2.0  # seconds; must match the node's consumer configuration
 IDLE_TIMEOUT = 2.5 * IDLE_HEARTBEAT_INTERVAL
+SLOW_IDLE_TIMEOUT = 2.5 * SLOW_HEARTBEAT_INTERVAL
 _ACK_SUBJECT = re.compile(
     r"\$JS\.ACK\.(?P<domain_and_account>[^.]+\.[^.]+\.)?[^.]+\.[^.]+\.[0-9]+"
     r"\.(?P<sequence>[0-9]{1,20})\.(?P<consumer_sequence>[0-9]{1,20})\.(?P<time>[0-9]{1,20})\.(?P<pending>[0-9]{1,20})"

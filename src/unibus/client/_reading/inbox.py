@@ -47,7 +47,7 @@ class Inbox:
 
     def __init__(self, idle_timeout: float, max_bytes: int = MAX_INBOX_BYTES, busy_timeout: float = math.inf) -> None:
         self.is_node_busy = False
-        self._idle_timeout = idle_timeout
+        self.idle_timeout = idle_timeout
         self._busy_timeout = busy_timeout
         self._notice_at = -math.inf
         self._free_bytes = max_bytes
@@ -127,7 +127,7 @@ class Inbox:
                 is_active = task.done() or activity != (self._put_count, count_answered())
                 if not is_active and self._was_asked_to_wait(started_at, active_at):
                     continue
-                active_seconds += self._idle_timeout
+                active_seconds += self.idle_timeout
                 is_overdue = active_seconds >= REPLY_TIMEOUT
                 if is_overdue or not is_active:
                     # A slow upload delays the request itself, so the node needs more time after a delayed probe.
@@ -156,7 +156,7 @@ class Inbox:
 
     def _remaining_silence(self, active_at: float) -> float:
         """Return the seconds until the idle timeout, which runs from `active_at` or from a later busy notice."""
-        return max(active_at, self._notice_at) + self._idle_timeout - self._loop.time()
+        return max(active_at, self._notice_at) + self.idle_timeout - self._loop.time()
 
     def _was_asked_to_wait(self, since: float, active_at: float) -> bool:
         """Return whether a busy notice arrived after `since`. No data has arrived since `active_at` (loop times)."""

@@ -19,10 +19,20 @@ from unibus.client.messages import RejectedFrame
 from unibus.errors import FrameMissingError, UnibusError
 from unibus.model.bodies import RoomRetention
 from unibus.model.sizes import format_size
+from unibus.model.subjects import SLOW_HEARTBEAT_INTERVAL
 
 MAX_SAVE_INTERVAL = 3600.0  # seconds between two saves of an idle reader's cursor
 SAVES_PER_AGE_LIMIT = 10
 _ADVICE = "read more often, or ask a room owner to raise the limit"
+
+
+def needs_frequent_saves(retention: RoomRetention) -> bool:
+    """Return whether an idle reader must save its cursor more often than slow heartbeats arrive."""
+    return _save_interval(retention) < SLOW_HEARTBEAT_INTERVAL
+
+
+def _save_interval(retention: RoomRetention) -> float:
+    return min(MAX_SAVE_INTERVAL, (retention.seconds or math.inf) / SAVES_PER_AGE_LIMIT)
 
 
 @dataclass(slots=True)
@@ -93,8 +103,7 @@ class LossReporter:
         if isinstance(event, DeliveredFrame) and event.pending:
             return
         self._has_reported = False
-        save_interval = min(MAX_SAVE_INTERVAL, (retention.seconds or math.inf) / SAVES_PER_AGE_LIMIT)
-        await self._cursor.mark_caught_up(time.time(), save_interval)
+        await self._cursor.mark_caught_up(time.time(), _save_interval(retention))
 
     def report_bus_loss(self, rejection: RejectedFrame) -> None:
         """Report a loss of the whole bus in one run only, although the cursor of a quiet room stays before the loss."""

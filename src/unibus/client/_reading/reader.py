@@ -41,9 +41,17 @@ from unibus.client._reading.cursor import (
     Start,
 )
 from unibus.client._reading.decryptor import FRAME_ERRORS, DecryptedFrame, FrameDecryptor, check_publisher
-from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
+from unibus.client._reading.delivery import (
+    IDLE_TIMEOUT,
+    SLOW_IDLE_TIMEOUT,
+    DeliveredFrame,
+    DeliveryState,
+    FlowControlReply,
+    Idle,
+    Reopen,
+)
 from unibus.client._reading.inbox import Inbox, NodeBusyError
-from unibus.client._reading.losses import LossReporter
+from unibus.client._reading.losses import LossReporter, needs_frequent_saves
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import is_explained_by_retention
 from unibus.client._state.replay_state import ReplayState
@@ -75,7 +83,7 @@ from unibus.model.api.problem import from_error_reply
 from unibus.model.bodies import RoomRetention
 from unibus.model.numbering import MAX_NUMBER, Numbering
 from unibus.model.records import room_log
-from unibus.model.subjects import control, delivery, room_messages
+from unibus.model.subjects import SLOW_HEARTBEAT_HEADER, control, delivery, room_messages
 
 OPEN_TIMEOUT = 86_400.0  # seconds; the inbox ends the wait for a delivery's reply as soon as the node falls silent
 MAX_REOPEN_DELAY = 1.0  # seconds
@@ -318,7 +326,8 @@ class RoomReader:
         selection = self._cursor.request() | self._filter
         request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **selection})
         self._token = token
-        pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
+        headers = self._choose_heartbeat(connection, token, stack)
+        pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT, headers)
         try:
             with connection.track_delivery_request() as count_answered:
                 data = await inbox.wait_while_active(pending_reply, count_answered)
@@ -333,6 +342,8 @@ class RoomReader:
             if self.on_refused is not None:
                 self.on_refused()
             raise
+        if headers and reply.has_slow_heartbeat:
+            inbox.idle_timeout = SLOW_IDLE_TIMEOUT
         self._log_sequence = reply.log
         is_first = self._cursor.start is None
         opening = self._cursor.open(reply)
@@ -343,6 +354,22 @@ class RoomReader:
         if is_first:
             self._validator.start(reply.start)
         return opening, DeliveryState(reply.start, reply.numbering)
+
+    def _choose_heartbeat(
+        self, connection: BrokerConnection, token: str, stack: AsyncExitStack
+    ) -> dict[str, str] | None:
+        """Return the headers that ask for a slow heartbeat, or list the delivery as quick until `stack` closes.
+
+        One usual heartbeat on a connection is enough to notice a dead link. Only a durable reader asks for a slow
+        heartbeat, and so no pager, asker or worker does.
+        """
+        if not self._follow:
+            return None
+        if self.loss_reporter is not None and connection.quick_followers and not needs_frequent_saves(self._retention):
+            return {SLOW_HEARTBEAT_HEADER: "1"}
+        connection.quick_followers.add(token)
+        stack.callback(connection.quick_followers.discard, token)
+        return None
 
     def _report_opening(self, opening: Opening) -> None:
         for sequence, cause in opening.losses:
@@ -415,8 +442,10 @@ class RoomReader:
     def _record_idle(self, seconds: float) -> None:
         """Record idle time, clamped in case the machine was suspended or its clock changed."""
         replica = self._replica
-        idle_seconds = min(max(0.0, seconds), IDLE_TIMEOUT)
-        if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory):
+        idle_timeout = self._inbox.idle_timeout
+        idle_seconds = min(max(0.0, seconds), idle_timeout)
+        head_start = idle_timeout - IDLE_TIMEOUT  # only a single node is slow, and it cannot lag
+        if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory, head_start):
             self._context.flusher.mark_dirty()
 
     async def _process_with_retry(self, frame: DeliveredFrame) -> Iterable[Message]:
@@ -603,5 +632,6 @@ def parse_delivery_reply(data: bytes) -> DeliveryReply:
                     lost_until if isinstance(lost_until, int) and 0 <= lost_until < MAX_NUMBER else None,
                     last_loss if isinstance(last_loss, int) else 0,
                     purged if isinstance(purged, int) and 0 <= purged < MAX_NUMBER else 0,
+                    rest.get("slow_heartbeat") is True,
                 )
     raise from_error_reply(reply) or VerificationError("the node sent an invalid reply to a delivery request")

@@ -136,18 +136,19 @@ class FrameValidator:
         else:
             self._replay_state.mark_contiguous(self._contiguous_after, sequence)
 
-    def record_idle(self, seconds: float, room: VerifiedRoom, directory: Directory) -> bool:
+    def record_idle(self, seconds: float, room: VerifiedRoom, directory: Directory, head_start: float = 0.0) -> bool:
         """Record idle time, and return whether newer heads are enforced from now on.
 
         Normally a removal is enforced once another member's frame names it. In a room where nobody else sends, a
         removed member could go on forever with the node's help, so our own heads apply after `IDLE_GRACE_PERIOD`.
         Idleness is measured locally, because the node could always claim that more frames are pending.
+        A caller that reports idle time only rarely shortens the period by `head_start` seconds, so as not to be late.
         """
         if self._pending_heads is None:
             current = (room.head.sequence, directory.last_revocation)
             enforced = self._enforced_heads(self._last_sequence + 1)
             if current[0] > enforced[0] or current[1] > enforced[1]:
-                self._pending_heads = IDLE_GRACE_PERIOD, current
+                self._pending_heads = IDLE_GRACE_PERIOD - head_start, current
             return False
         remaining, heads = self._pending_heads
         if remaining > seconds:

@@ -69,6 +69,7 @@ class ConsumerManager:
 
     `identity` is None outside a cluster. `list_peers` returns the names of the other nodes that are up.
     `find_lost_until` returns the frame number up to which frames may be missing, if any node reports a loss.
+    `allows_slow_heartbeats` may be set only if no consumer can end unseen: on a single node with its own nats-server.
     """
 
     def __init__(
@@ -82,6 +83,8 @@ class ConsumerManager:
         gate: ReadGate,
         list_peers: Callable[[], Iterable[str]],
         find_lost_until: Callable[[], int | None],
+        *,
+        allows_slow_heartbeats: bool,
     ) -> None:
         self._conns = conns
         self._policy = policy
@@ -89,6 +92,7 @@ class ConsumerManager:
         self._log = log
         self._on_delivery_rejected = on_delivery_rejected
         self._find_lost_until = find_lost_until
+        self._allows_slow_heartbeats = allows_slow_heartbeats
         self._gate = gate
         self._registry = registry.ConsumerRegistry()
         self._identity = identity
@@ -142,7 +146,10 @@ class ConsumerManager:
         for delivery in await self._find_deliveries_to_close(room, end):
             if delivery in self._registry:
                 self._registry.remove(delivery.token)
-                await self._deleter.delete(delivery, revoked=False)
+                try:
+                    await self._deleter.delete(delivery, revoked=False)
+                finally:
+                    self._announce_end(delivery)
         await self._deleter.finish_room(room)
 
     async def _find_deliveries_to_close(self, room: str, end: int) -> list[registry.Delivery]:
@@ -163,6 +170,17 @@ class ConsumerManager:
             for delivery in deliveries:
                 await self._conns.core.publish(subjects.delivery(delivery.user, delivery.token))
 
+    def _announce_end(self, delivery: registry.Delivery) -> None:
+        """Tell a reader to open a new delivery, if missing heartbeats would tell the reader too late."""
+
+        async def send_status() -> None:
+            subject = subjects.delivery(delivery.user, delivery.token)
+            with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
+                await self._conns.core.publish(subject, headers={"Status": "409"})
+
+        if delivery.heartbeat > registry.IDLE_HEARTBEAT_INTERVAL:
+            self._workers.spawn(send_status(), "end of a delivery")
+
     def has_pending_revocation(self, user: str) -> bool:
         """Return whether a revoked delivery of `user` may still be active."""
         return user in self.list_pending_revocations()
@@ -179,8 +197,9 @@ class ConsumerManager:
         """
         if (delivery := self._registry.remove(token)) is not None:
             self._deleter.delete_later(delivery)
+            self._announce_end(delivery)
 
-    async def request(self, user: str, body: bytes, reply: ReplyCallback) -> None:
+    async def request(self, user: str, body: bytes, reply: ReplyCallback, *, wants_slow_heartbeat: bool) -> None:
         """Start handling a request to open a delivery, or to look up its last frame. `reply` gets the response."""
         now = asyncio.get_running_loop().time()
         lookup = registry.parse_lookup(body)
@@ -193,7 +212,9 @@ class ConsumerManager:
             await reply(dump_json(to_error_reply(BrokerUnavailableError("too many delivery requests: try again"))))
         else:
             self._in_flight[user] += 1
-            work = self._handle(user, body, reply) if lookup is None else self._look_up(user, lookup, reply)
+            is_slow = wants_slow_heartbeat and self._allows_slow_heartbeats
+            heartbeat = subjects.SLOW_HEARTBEAT_INTERVAL if is_slow else registry.IDLE_HEARTBEAT_INTERVAL
+            work = self._handle(user, body, heartbeat, reply) if lookup is None else self._look_up(user, lookup, reply)
             self._workers.spawn(work, "delivery")
 
     async def _look_up(self, user: str, token: str, reply: ReplyCallback) -> None:
@@ -207,10 +228,10 @@ class ConsumerManager:
             self._in_flight -= Counter({user: 1})
         await reply(dump_json(response))
 
-    async def _handle(self, user: str, body: bytes, reply: ReplyCallback) -> None:
+    async def _handle(self, user: str, body: bytes, heartbeat: int, reply: ReplyCallback) -> None:
         room = None
         try:
-            request = registry.parse_request(user, body)
+            request = registry.parse_request(user, body, heartbeat)
             room = request.delivery.room
             if request.replaces is not None:
                 await self._close_replaced(user, request.replaces)
@@ -292,6 +313,8 @@ class ConsumerManager:
         self._registry.set_host(delivery, consumer_host(info))
         if log_sequence := await self._authorize(delivery):
             response["log"] = log_sequence  # the reader must know every deletion before it reads
+        if delivery.heartbeat > registry.IDLE_HEARTBEAT_INTERVAL:
+            response["slow_heartbeat"] = True
         return {"after": after, **response}
 
     async def _find_start(self, request: registry.DeliveryRequest, state: StreamState) -> tuple[int, dict[str, object]]:

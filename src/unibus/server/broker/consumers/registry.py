@@ -70,6 +70,7 @@ class Delivery:
     room: str
     token: str
     is_own: bool = False
+    heartbeat: int = IDLE_HEARTBEAT_INTERVAL  # seconds
 
     @property
     def subject(self) -> str:
@@ -99,7 +100,7 @@ class DeliveryRequest:
     checkpoint: Checkpoint | None = None
 
 
-def parse_request(user: str, data: bytes) -> DeliveryRequest:
+def parse_request(user: str, data: bytes, heartbeat: int) -> DeliveryRequest:
     """Parse a user's delivery request.
 
     Raises:
@@ -111,7 +112,7 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
         request = _RequestBody.model_validate(load_json(data))
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
-    delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token), is_own=request.own)
+    delivery = Delivery(user, check_room_id(request.room), check_delivery_token(request.token), request.own, heartbeat)
     return DeliveryRequest(
         delivery,
         after=request.after,
@@ -151,7 +152,7 @@ def build_consumer_request(delivery: Delivery, after: int, server_id: str | None
             "ack_policy": "none",
             "replay_policy": "instant",
             "flow_control": True,
-            "idle_heartbeat": IDLE_HEARTBEAT_INTERVAL * _NANOSECONDS_PER_SECOND,
+            "idle_heartbeat": delivery.heartbeat * _NANOSECONDS_PER_SECOND,
             "inactive_threshold": INACTIVE_TIMEOUT * _NANOSECONDS_PER_SECOND,
             "mem_storage": True,
             "num_replicas": 1,

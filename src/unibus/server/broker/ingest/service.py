@@ -200,7 +200,9 @@ class IngestService:
         if self._ignores(user):
             return
         if self._accepts_reply(user, message.reply):
-            await self._consumers.request(user, message.data, partial(self._reply, message.reply))
+            is_slow = subjects.SLOW_HEARTBEAT_HEADER in (message.headers or {})
+            reply = partial(self._reply, message.reply)
+            await self._consumers.request(user, message.data, reply, wants_slow_heartbeat=is_slow)
         await self._ban_if_flooding(user, message)
 
     def _ignores(self, user: str) -> bool:

@@ -170,6 +170,7 @@ async def _start_consumers(
         gate,
         monitor.peers,
         context.find_lost_until,
+        allows_slow_heartbeats=identity is None and context.options.external is None,
     )
     scope.on_close(consumers.close)
     await consumers.start()

@@ -24,6 +24,7 @@ FAILURE_WINDOW = 100.0
 MIN_ITEMS_PER_THREAD = 32
 """Fewer items are processed faster than a thread can be dispatched."""
 _MAX_THREADS = 4
+_TIMER_SLACK = 0.005  # seconds by which an event loop may end a sleep early
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -171,6 +172,12 @@ async def wait_first(*awaitables: Awaitable[object]) -> None:
             task.result()
     finally:
         await cancel_tasks(*tasks)
+
+
+async def wait_for_tick(period: float) -> None:
+    """Sleep until the monotonic clock reaches a multiple of `period`, so that a machine's polls wake up together."""
+    now = asyncio.get_running_loop().time()
+    await asyncio.sleep(period - (now + _TIMER_SLACK) % period + _TIMER_SLACK)
 
 
 async def wait_shielded[T](future: asyncio.Future[T]) -> T:

@@ -5,7 +5,6 @@ are deleted, an interrupted restore or conversion is completed or rolled back, a
 if the node never served with the new schema.
 """
 
-import asyncio
 import contextlib
 import errno
 import os
@@ -21,6 +20,7 @@ from unibus._machine.server_layout import MIGRATION_MARKER_FILE
 from unibus._util.decoding import decode_text
 from unibus._util.files import replace, sync, sync_tree, write_new
 from unibus._util.permissions import find_directory_problem, inspect_access
+from unibus._util.tasks import wait_for_tick
 from unibus.errors import UpgradeRequiredError
 from unibus.model.records import DIRECTORY
 from unibus.model.subjects import STREAM
@@ -210,8 +210,8 @@ class DataDir:
         Raises:
             StorageUnavailableError: The directory was moved, replaced or deleted.
         """
-        while self._is_in_place():  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(_POLL_INTERVAL)
+        while self._is_in_place():
+            await wait_for_tick(_POLL_INTERVAL)
         raise StorageUnavailableError(
             f"the data directory {self.path} was moved, replaced or deleted while in use: "
             "always stop the daemon before you change that directory"

@@ -136,6 +136,12 @@ async def test_hung_read_is_restarted_despite_heavy_traffic(store: LargeStore) -
     assert "nats-server is stalled" not in [entry["event"] for entry in store.log.entries]
 
 
+@pytest.fixture
+def frequent_write_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_errors, "UNPROMPTED_INTERVAL", 0)
+
+
+@pytest.mark.usefixtures("frequent_write_checks")
 async def test_removal_during_a_stall_does_not_kill(store: LargeStore) -> None:
     member = store.member(ROOM)
     async with store.connect(member) as connection, slow_reads(store.data_dir, 1000), store.sending():

@@ -11,7 +11,7 @@ from cachetools import TTLCache
 
 from unibus import Alert, Receipt
 from unibus._errors import UnreachableError
-from unibus._util.tasks import BackgroundTasks
+from unibus._util.tasks import BackgroundTasks, wait_for_tick
 from unibus.apps._sources import check_rules as rules
 from unibus.apps._sources.check_state import Check, CheckFiles, Outage, Outcome, Problem, Result, check_key
 from unibus.apps._sources.checks import build_notice, build_outage_note
@@ -111,7 +111,7 @@ class TokenChecks:
         while True:
             with self._log_failure("cannot watch the checks"):
                 await self._tick()
-            await asyncio.sleep(TICK_INTERVAL)
+            await wait_for_tick(TICK_INTERVAL)
 
     async def save(self) -> None:
         """Write each check that has changed."""

@@ -13,7 +13,7 @@ from aiohttp import hdrs, web
 from unibus import Client, Room
 from unibus._errors import NoQuorumError, StorageUnavailableError
 from unibus._util.rate_limit import TokenBuckets
-from unibus._util.tasks import BackgroundTasks
+from unibus._util.tasks import BackgroundTasks, wait_for_tick
 from unibus._util.text import sanitize
 from unibus.apps._sources.status import GatewayReason, StatusFile
 from unibus.apps._sources.tokens import PING_PREFIX, TOKEN_PREFIX, TokenStore
@@ -113,7 +113,7 @@ class HealthMonitor:
             self._checked.set()
             if should_ping:
                 await self._own_check.ping_if_due()
-            await asyncio.sleep(CHECK_INTERVAL)
+            await wait_for_tick(CHECK_INTERVAL)
 
     async def _check(self) -> dict[GatewayReason, str]:
         try:

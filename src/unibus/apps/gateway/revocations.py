@@ -6,6 +6,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from unibus import Alert, Room
+from unibus._util.tasks import wait_for_tick
 from unibus.apps._sources.checks import check_name
 from unibus.apps._sources.tokens import RevokedToken, TokenStore
 from unibus.apps.gateway.bus import Bus
@@ -31,7 +32,7 @@ async def resolve_revoked(bus: Bus, tokens: TokenStore) -> None:
         except UnibusError as error:
             _log.warning("cannot resolve the alerts of revoked tokens, and will retry: %s", error.message)
             await asyncio.sleep(RETRY_INTERVAL)
-        await asyncio.sleep(POLL_INTERVAL)
+        await wait_for_tick(POLL_INTERVAL)
 
 
 async def _resolve_alerts(room: Room, revocation: RevokedToken, bus: Bus, tokens: TokenStore) -> None:

@@ -1,11 +1,11 @@
 """Reports status to systemd and pings its watchdog, using sd_notify(3)."""
 
-import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from unibus._machine.sd_notify import send_fields, socket_address, watchdog_interval
 from unibus._machine.server_layout import RECOVERY_TIMEOUT
+from unibus._util.tasks import wait_for_tick
 from unibus.model.api.health import BrokerStatus
 from unibus.server.broker.session.scope import START_TIMEOUT, STOP_TIMEOUT
 from unibus.server.broker.session.supervisor import MAX_RESTART_DELAY
@@ -64,4 +64,4 @@ class SystemdNotifier:
             now = clock()
             liveness = liveness.update(broker, now)
             self.notify(**describe_status(broker), **({"WATCHDOG": "1"} if liveness.is_alive(now) else {}))
-            await asyncio.sleep(self.interval or _STATUS_INTERVAL)
+            await wait_for_tick(self.interval or _STATUS_INTERVAL)

@@ -18,7 +18,7 @@ from unibus import Profile
 from unibus._errors import describe_os_error
 from unibus._machine import profile_files
 from unibus._util.rate_limit import TokenBuckets
-from unibus._util.tasks import cancel_tasks, wait_first
+from unibus._util.tasks import cancel_tasks, wait_first, wait_for_tick
 from unibus.admin import DirectorySnapshot, Invite, InviteToken
 from unibus.apps.pager.phones.pairing import (
     Browser,
@@ -254,7 +254,7 @@ class Host:
                 if self._owner.is_online:
                     with self._reporting(invite):
                         await self._follow_directory(invite)
-            await asyncio.sleep(RETRY_INTERVAL)
+            await wait_for_tick(RETRY_INTERVAL)
 
     async def _follow_directory(self, invite: str) -> None:
         directory = self._owner.client.admin.directory

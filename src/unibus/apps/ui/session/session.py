@@ -14,7 +14,7 @@ from unibus import Client, Profile, Room, RoomInvitation, connect
 from unibus._errors import UnreachableError
 from unibus._machine.profile_files import ProfileFile
 from unibus._machine.server_layout import ServerLayout
-from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_internal_errors
+from unibus._util.tasks import BackgroundTasks, cancel_tasks, log_internal_errors, wait_for_tick
 from unibus._util.version import full_version
 from unibus.apps._sources.identity import GatewayCache
 from unibus.apps._sources.management import LocalGateway
@@ -196,7 +196,7 @@ class Session:
                 self.error = error
                 self.warnings.report(error)
             self._publish_status()
-            await asyncio.sleep(RETRY_INTERVAL)
+            await wait_for_tick(RETRY_INTERVAL)
 
     def _publish_status(self) -> None:
         """Signal a change only if a probe has found one. Another process with this profile can confirm a device."""

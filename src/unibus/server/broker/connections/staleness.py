@@ -4,11 +4,11 @@ Without a quorum a node does not learn of revocations. It rejects new logins, bu
 signals. Once disconnected, they fail over to another node.
 """
 
-import asyncio
 from collections.abc import Callable
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus._util.tasks import wait_for_tick
 from unibus.server.broker.connections.members import MemberConnections
 
 STALE_TIMEOUT = 15.0
@@ -55,6 +55,6 @@ async def watch_staleness(
             log.warning("node is stale: members stay connected for now", reason=reason)
         if timer.update(reason, clock()) and (count := await members.disconnect_all()):
             log.warning("node is stale: disconnected all members", reason=reason, members=count)
-        await asyncio.sleep(_POLL_INTERVAL)
+        await wait_for_tick(_POLL_INTERVAL)
         if not timer.is_stale:
             await members.registry.wait_occupied()

@@ -4,7 +4,6 @@ nats-server has no such limits, so its connection counters are polled and offend
 slow connections are fetched, so thousands of idle ones cost nothing.
 """
 
-import asyncio
 from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 from unibus._errors import BrokerUnavailableError
 from unibus._util.rate_limit import TokenBucket
+from unibus._util.tasks import wait_for_tick
 from unibus.server.broker.connections.registry import ConnectionRegistry
 from unibus.server.broker.process.config import MAX_PENDING
 from unibus.server.broker.process.connz import PAGE_SIZE, ConnzEntry, fetch_connections
@@ -26,6 +26,8 @@ BYTE_BURST = 5 * BYTE_RATE
 BAN_SECONDS = 10.0
 """Seconds for which a user who sent too much is banned."""
 POLL_INTERVAL = 1.0
+_QUIET_BYTES = 4096
+"""While nats-server has read less than this since the last poll, nobody has come closer to a limit."""
 _MAX_ACTIVITY_LAG = timedelta(seconds=10)
 """How far a connection's `last_activity` may lag behind its counters."""
 MAX_USER_MEMORY = 512 << 20
@@ -141,20 +143,28 @@ async def watch_traffic(
     ban: Callable[[str], Awaitable[None]],
     clock: Callable[[], float],
     memory: Callable[[], int],
+    count_bytes_read: Callable[[], int],
 ) -> None:
     """Poll nats-server's connections and ban offenders, until cancelled.
 
-    `clock` is monotonic, and `memory` returns nats-server's memory use in bytes.
+    `clock` is monotonic, and `memory` returns nats-server's memory use in bytes. `count_bytes_read` returns all
+    that nats-server has read from files and sockets, or 0 if that is unknown.
     """
     polled_at = datetime.min.replace(tzinfo=UTC) + _MAX_ACTIVITY_LAG
+    quiet_below = 0  # in bytes read
     while True:
         await registry.wait_occupied()
-        await asyncio.sleep(POLL_INTERVAL)
+        await wait_for_tick(POLL_INTERVAL)
+        bytes_read = count_bytes_read()
+        if 0 < bytes_read < quiet_below:
+            continue
         try:
             connections: list[ConnzEntry] = []
             slow: list[ConnzEntry] = []
             if registry:
                 connections, slow, polled_at = await _poll(conns, server_id, polled_at - _MAX_ACTIVITY_LAG)
+            has_backlog = any(info.pending_bytes for info in slow)  # it can grow from nats-server's cache
+            quiet_below = 0 if has_backlog else bytes_read + _QUIET_BYTES
             now = clock()
             for info in connections:
                 if entry := registry.get(info.cid):  # a closed connection was counted on disconnect

@@ -2,17 +2,21 @@
 
 import asyncio
 import json
+import time
 
 from nats.aio.msg import Msg
 from pydantic import BaseModel
 
 from unibus._errors import BrokerUnavailableError
+from unibus._util.tasks import wait_for_tick
 from unibus.model.subjects import STREAM
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import disk
 from unibus.server.broker.system_connections import SystemConnections
 
 POLL_INTERVAL = 2.0
+UNPROMPTED_INTERVAL = 30.0
+"""Seconds after which a single node asks although nats-server has logged no write error."""
 _BUSY_TIMEOUT = 0.5
 """Seconds. Short, because an answer that had to wait often comes between two long reads."""
 _OUT_OF_STORAGE = "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE"
@@ -47,15 +51,17 @@ async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions,
 
     # After this advisory JetStream is shut down, and HEALTHZ no longer says why.
     await conns.system.subscribe(_OUT_OF_STORAGE, cb=on_advisory)
+    unprompted_at = 0.0
     while True:
-        await asyncio.sleep(POLL_INTERVAL)
+        await wait_for_tick(POLL_INTERVAL)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
         if out_of_storage.is_set() or (options.cluster is not None and disk.describe_space_problem(options.store_dir)):
             return _DISK_FULL
-        if options.cluster is None and await _is_store_busy(conns):
-            continue
         # A follower cannot test whether its store is busy, so a cluster's node asks only if it has a reason.
-        if options.cluster is not None and not suspected.is_set():
+        if options.cluster is None and time.monotonic() >= unprompted_at:
+            unprompted_at = time.monotonic() + UNPROMPTED_INTERVAL
+            suspected.set()
+        if not suspected.is_set() or (options.cluster is None and await _is_store_busy(conns)):
             continue
         if cause := await _fetch_write_error(conns, suspected):
             return cause

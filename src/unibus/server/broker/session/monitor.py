@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from unibus._errors import BrokerUnavailableError
+from unibus._util.tasks import wait_for_tick
 from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.consumers.registry import IDLE_HEARTBEAT_INTERVAL
 from unibus.server.broker.context import SessionContext
@@ -87,7 +88,7 @@ class NatsMonitor:
         """
         while True:
             if self.cluster is None:
-                await asyncio.sleep(POLL_INTERVAL)
+                await wait_for_tick(POLL_INTERVAL)
             try:
                 async with self.poll_lock:
                     await self._poll(on_consumer_deleted)
@@ -109,7 +110,7 @@ class NatsMonitor:
         """
         while True:
             before = self.context.backend.count_bytes_read()
-            await asyncio.sleep(IDLE_HEARTBEAT_INTERVAL)
+            await wait_for_tick(IDLE_HEARTBEAT_INTERVAL)
             if self.context.backend.count_bytes_read() - before >= MIN_READ_BYTES:
                 await on_reading()
 

@@ -241,7 +241,14 @@ def _start_enforcement(
     if context.options.mode is not BusAuth.ENFORCE:
         return None
     rate_watch = watch_traffic(
-        conns, server_id, members.registry, members.traffic, members.ban, context.monotonic, monitor.memory_bytes
+        conns,
+        server_id,
+        members.registry,
+        members.traffic,
+        members.ban,
+        context.monotonic,
+        monitor.memory_bytes,
+        context.backend.count_bytes_read,
     )
     scope.tasks.spawn(rate_watch, "rate limit watch")
     scope.tasks.spawn(watch_staleness(members, context.policy.stale_reason, context.monotonic, log), "staleness watch")

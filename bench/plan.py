@@ -23,7 +23,7 @@ class Plan:
     members: int = 500
     linking_rooms: int = 200
     bot_rooms: int = 300
-    bot_window: float = 20.0  # seconds
+    bot_window: float = 30.0  # seconds; one slow heartbeat
     rooms: int = 100000
     idle_seconds: float = 2.0
     requests: int = 5000
@@ -64,7 +64,7 @@ class Plan:
     large_fleets: tuple[tuple[int, int], ...] = ((1000, 5), (3000, 60))  # machines, and seconds between their reports
     growth_window: float = 120.0  # seconds
     keyed_seconds: float = 60.0  # per round; long enough to use up the node's bursts
-    keyed_rounds: int = 3
+    keyed_rounds: int = 2
 
 
 QUICK = Plan(

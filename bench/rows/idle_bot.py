@@ -1,8 +1,6 @@
 """What an idle bot in many rooms costs together with its node, compared with a bot in one room.
 
-Each room's delivery has its own heartbeats, which are nearly all of the cost. They are how a reader notices within 5 s
-that its delivery is dead, so they are not made rarer. A much lower cost needs one delivery for many rooms, which the
-protocol does not have.
+Each room's delivery has its own heartbeats, which are nearly all of the cost. All rooms but one have slow heartbeats.
 """
 
 import asyncio
@@ -43,7 +41,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
     async def reference() -> Sample:
         return baseline
 
-    variants = Variant("unibus", many), Variant("one room", reference, (REPORTED,) * len(metrics))
+    variants = Variant("unibus", many), Variant("one room", reference, ("<= 2.5", *(REPORTED for _ in metrics[1:])))
     yield Case(metrics, variants, rounds=1, timeout=300)
 
 

@@ -28,7 +28,7 @@ class WholeServer(Node):
     def __init__(
         self, directory: Path, push_service: PushService, cgroup: Path | None, *, takes_backups: bool = False
     ) -> None:
-        self.server = Server(make_directory(directory) / "home")
+        self.server = Server(make_directory(directory) / "home", is_forked=False)
         super().__init__(directory, ports=(self.server.ports.node, self.server.ports.nats))
         self.server.shell.environment["UNIBUS_DATA_DIR"] = str(self.data)
         self.cgroup = cgroup

@@ -106,7 +106,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
 async def _run_unibus(
     home: Path, service: PushService, rooms: Sequence[str], *, is_crowded: bool = False
 ) -> AsyncIterator[Pager]:
-    server = Server(home)
+    server = Server(home, is_forked=False)
     await asyncio.to_thread(server.create_bus)
     with server.running(UNIBUS_UI_FLAGS=f"--push-service={service.url}", SSL_CERT_FILE=str(service.ca)):
         await asyncio.to_thread(server.wait_healthy, "node", "gateway", "interface")

@@ -38,7 +38,7 @@ class IdleCost(NamedTuple):
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:
     if not shutil.which("caddy"):
         return
-    server = Server(testbed.directory / "server")
+    server = Server(testbed.directory / "server", is_forked=False)
     await asyncio.to_thread(server.create_bus)
     async with plain_nats(testbed.directory / "bare", synced=True) as bare:
         idle = await asyncio.to_thread(_measure_idle, server, bare.pid, plan.household_window)

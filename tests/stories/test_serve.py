@@ -29,7 +29,7 @@ pytestmark = pytest.mark.timeout(300)
 
 def create_server(home: Path) -> Server:
     """Return a server whose PATH has only the stand-in for Caddy."""
-    server = Server(home)
+    server = Server(home, is_forked=False)
     programs = home / "bin"
     programs.mkdir()
     listen = [sys.executable, "-m", "http.server", "--bind=127.0.0.1", f"--directory={programs}"]

@@ -6,11 +6,14 @@ from contextlib import asynccontextmanager
 
 from playwright.async_api import Browser, async_playwright
 
+HEADLESS_SHELL = "chromium-headless-shell"
+"""The same engine for a third less CPU time, but without notifications."""
+
 
 @asynccontextmanager
-async def launch_chromium(*extra_flags: str) -> AsyncIterator[Browser]:
-    path = shutil.which("chromium")
-    assert path, "chromium is not on the path"
+async def launch_chromium(*extra_flags: str, program: str = "chromium") -> AsyncIterator[Browser]:
+    path = shutil.which(program)
+    assert path, f"{program} is not on the path"
     flags = ["--disable-gpu", "--disable-quic", "--disable-software-rasterizer", *extra_flags]
     # The toolbar is itself a web page, which costs CPU in every window.
     flags.append("--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup")

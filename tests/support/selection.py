@@ -6,6 +6,7 @@ pytest FILE, FILE::TEST     those tests, whatever their marks
 """
 
 from pathlib import Path
+from zlib import crc32
 
 import pytest
 
@@ -37,8 +38,13 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Add the marks that follow from a test's folder and from its other marks."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Add the marks that follow from a test's folder and from its other marks, and mix the modules of a parallel run.
+
+    Otherwise all workers would first wait for clusters, and then all run browsers.
+    """
+    if hasattr(config, "workerinput"):
+        items.sort(key=lambda item: crc32(item.nodeid.partition("::")[0].encode()))
     for item in items:
         if not _is_in_quick_folder(item.path):
             item.add_marker(pytest.mark.system)

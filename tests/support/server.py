@@ -8,13 +8,14 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, fields
 from http.client import HTTPConnection, HTTPException, HTTPMessage
 from pathlib import Path
+from subprocess import DEVNULL
 from typing import Any
 
-from tests.support.cli import CliUser
+from tests.support.cli import DAEMON, CliUser
+from tests.support.forkserver import ForkedCommand
 from tests.support.polling import wait_until
 from unibus._machine.server_layout import PORTS_VARIABLE, ServerLayout, ServerPorts
 from unibus.deploy.ports import free_ports
-from unibus.server.daemon.child import ChildDaemon, stop_daemons
 
 TIMEOUT = 100.0  # seconds
 # Words in each part's command line: as a forked process, and after a restart.
@@ -46,9 +47,13 @@ def free_server_ports() -> ServerPorts:
 
 
 class Server:
-    """A server that can be started several times. `shell` runs commands as the user who owns it."""
+    """A server that can be started several times. `shell` runs commands as the user who owns it.
 
-    def __init__(self, home: Path) -> None:
+    Clear `is_forked` if the server's start, exit or memory is the subject.
+    """
+
+    def __init__(self, home: Path, *, is_forked: bool = True) -> None:
+        self._is_forked = is_forked
         self.ports = free_server_ports()
         self.shell = CliUser(home)
         self.shell.environment[PORTS_VARIABLE] = ",".join(f"{name}={port}" for name, port in asdict(self.ports).items())
@@ -65,13 +70,17 @@ class Server:
     def create_bus(self) -> str:
         """Set up `ada`, the room `ops` and the gateway with commands and a node alone. Return the gateway's token."""
         binds = [f"--http-bind=127.0.0.1:{self.ports.node}", f"--nats-bind=127.0.0.1:{self.ports.nats}"]
-        daemon = ChildDaemon(self.shell.home / "node.log", [f"--data-dir={self.layout.data_dir}", *binds])
+        command = [DAEMON, f"--data-dir={self.layout.data_dir}", *binds]
+        log_path = self.shell.home / "node.log"
+        with log_path.open("wb") as log:
+            daemon = ForkedCommand(command, cwd=self.shell.home, env={}, stdin=DEVNULL, stdout=log, stderr=log)
         try:
-            daemon.wait_listening()
+            wait_until(lambda: "\n  http " in log_path.read_text(), log_path.read_text)
             self.shell.run_ok("--url", self.layout.node_url, "init", "ada", "--token-file", str(self.layout.token_path))
             return self.prepare_owner()
         finally:
-            stop_daemons([daemon])
+            daemon.terminate()
+            daemon.wait(TIMEOUT)
 
     def prepare_owner(self) -> str:
         """Give the owner a recovery code, the room `ops` and a gateway. Return the gateway's token."""
@@ -82,12 +91,14 @@ class Server:
     @contextmanager
     def running(self, *arguments: str, **variables: str) -> Iterator[subprocess.Popen[bytes]]:
         """Run `unibus serve` for the duration of the block, which starts once its parts have."""
+        needs_interpreter = not self._is_forked or self.shell.needs_interpreter or "PYTHONPATH" in variables
+        start = subprocess.Popen if needs_interpreter else ForkedCommand
         with self._log_path.open("wb") as log:
-            process = subprocess.Popen(
+            process = start(
                 [self.shell.program, "serve", *arguments],
                 cwd=self.shell.home,
                 env=self.shell.environment | variables,
-                stdin=subprocess.DEVNULL,
+                stdin=DEVNULL,
                 stdout=log,
                 stderr=log,
             )

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def test_upload_cannot_fill_the_disk_and_a_full_one_stops_no_restart(tmp_path: Path) -> None:
-    server = Server(tmp_path / "home")
+    server = Server(tmp_path / "home", is_forked=False)
     token = server.create_bus()
     with on_small_disk(server) as disk:
         with server.running("--domain=home.localhost") as process:

@@ -67,7 +67,7 @@ def test_existing_bus_is_served_without_a_link(household: Household) -> None:
 
 
 def test_forked_parts_have_names_and_share_no_pipe_or_key(tmp_path: Path) -> None:
-    server = Server(tmp_path)
+    server = Server(tmp_path, is_forked=False)
     server.create_bus()
     seed = IdentityKeys.from_seed(server.shell.identity.read_text().strip()).signing.seed
     with server.running():
@@ -204,7 +204,7 @@ def test_warnings_do_not_fail_the_container_probe(tmp_path: Path) -> None:
 
 
 def test_first_start_with_a_domain_then_sigterm_and_sigkill(tmp_path: Path) -> None:
-    server = Server(tmp_path)
+    server = Server(tmp_path, is_forked=False)
     domain = "home.localhost"  # Caddy's own CA signs this
     origin = f"https://{domain}:{server.ports.https}"
     with server.running(UNIBUS_DOMAIN=domain) as process:

@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, Page, expect
 
-from tests.support.browser import launch_chromium
+from tests.support.browser import HEADLESS_SHELL, launch_chromium
 from tests.support.bus import RunningBus, run_bus
 from tests.support.ui import account_of
 from tests.system.ui.pages import Chat, OpenPage, see
@@ -19,8 +19,10 @@ expect.set_options(timeout=TIMEOUT_MS)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def browser() -> AsyncIterator[Browser]:
-    async with launch_chromium() as instance:
+async def browser(request: pytest.FixtureRequest) -> AsyncIterator[Browser]:
+    """A module that tests notifications sets `SHOWS_NOTIFICATIONS`."""
+    program = "chromium" if getattr(request.module, "SHOWS_NOTIFICATIONS", False) else HEADLESS_SHELL
+    async with launch_chromium(program=program) as instance:
         yield instance
 
 

@@ -37,6 +37,7 @@ from unibus.apps.ui.session.account import Account
 from unibus.profiles import load_profile
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(400)]
+SHOWS_NOTIFICATIONS = True
 INJECTION = "<img src=x onerror=window.hacked=1>"
 
 

@@ -32,6 +32,7 @@ from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session.account import Account
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+SHOWS_NOTIFICATIONS = True
 URGENT = {"priority": "5"}
 # Keeps the notifications that a desktop would be showing.
 RECORD_NOTIFICATIONS = """

@@ -19,6 +19,7 @@ from unibus.apps.ui.instance import Instance
 from unibus.deploy.ports import free_ports
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(200)]
+SHOWS_NOTIFICATIONS = True
 LOG_NOTIFICATIONS = """Notification = class extends Notification {
     constructor(...options) { console.info(`notified: ${super(...options).body}`); }
 }"""

@@ -2,7 +2,7 @@
 # or one node (deploy/README.md).
 FROM caddy:2.11.9-alpine AS caddy
 
-FROM python:3.15-slim-bookworm AS base
+FROM python:3.15-slim-trixie AS base
 
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends age ca-certificates \

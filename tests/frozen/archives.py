@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.frozen import remote, scenario, server, services
+from tests.frozen import events, remote, scenario, server, services
 from tests.support.paths import ROOT
 from unibus import __version__
 from unibus.server.daemon.tls.auto import CERTIFICATE_FILE
@@ -107,6 +107,10 @@ def main() -> None:
             remote.create(home)
         (base / "data" / CA_DIR / CERTIFICATE_FILE).unlink()  # it names this machine, and the node issues a new one
         _pack(base, output / "remote.tar.xz")
+        base = Path(scratch, "events").resolve()
+        with scenario.run_node(base) as home:
+            events.create(home)
+        _pack(base, output / "events.tar.xz")
         freeze_server(Path(scratch, "server").resolve(), output / "server.tar.xz")
         (output / "vectors.txt").write_text("".join(f"{line}\n" for line in hash_vectors()))
         shutil.copytree(output, FROZEN / __version__, dirs_exist_ok=True)

@@ -17,7 +17,8 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
-from tests.support.cli import COMMAND_TIMEOUT, UNIBUS, CliUser
+from tests.support.cli import COMMAND_TIMEOUT, DAEMON, UNIBUS, CliUser
+from tests.support.forkserver import ForkedCommand
 from tests.support.paths import ROOT
 
 CURRENT = UNIBUS.parent
@@ -261,7 +262,8 @@ def _read_json(process: subprocess.Popen[bytes]) -> Any:
 @contextmanager
 def _running(command: Sequence[str | Path], user: CliUser) -> Iterator[subprocess.Popen[bytes]]:
     pipe = subprocess.PIPE
-    process = subprocess.Popen(command, cwd=user.home, env=user.environment, stdin=pipe, stdout=pipe, stderr=pipe)
+    start = ForkedCommand if command[0] in {UNIBUS, DAEMON} else subprocess.Popen
+    process = start(command, cwd=user.home, env=user.environment, stdin=pipe, stdout=pipe, stderr=pipe)
     try:
         yield process
     finally:

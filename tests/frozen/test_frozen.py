@@ -8,7 +8,7 @@ import pytest
 from packaging.version import Version
 
 import unibus.sync
-from tests.frozen import remote, scenario, server, services
+from tests.frozen import events, remote, scenario, server, services
 from tests.frozen.archives import FROZEN, freeze_server, hash_vectors, unpack
 from tests.support.restore import restore_backdated
 
@@ -83,6 +83,14 @@ def test_node_ca_and_delayed_jobs(version: str, source: str, tmp_path: Path) -> 
         asyncio.run(restore_backdated(tmp_path / "home" / "bus.backup", tmp_path / "data"))
     with remote.run_node(tmp_path) as home:
         remote.check(home)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("version", [it for it in VERSIONS if (FROZEN / it / "events.tar.xz").exists()])
+def test_declared_queue_keyed_job_and_outbox(version: str, tmp_path: Path) -> None:
+    unpack(FROZEN / version / "events.tar.xz", tmp_path)
+    with scenario.run_node(tmp_path) as home:
+        events.check(home)
 
 
 @pytest.fixture(scope="module", params=[*(it for it in VERSIONS if not it.startswith(("0.1.", "0.2."))), "unreleased"])

@@ -230,6 +230,7 @@ class SubscribeRoutes:
         name = request.match_info["name"]
         if position := events.parse_id(name):
             page = await self._bus.call(room.history(1, before=Position(position.sequence, position.offset + 1)))
+            check_access()
             if not page or page[0].position != position or not token.may_see(room, page[0]):
                 raise NotFoundError(f"the room has no message {name}: it may have expired")
             return web.Response(body=page[0].data, content_type="text/plain", charset="utf-8", headers=_FILE_HEADERS)

@@ -23,7 +23,7 @@ def create(home: Home) -> None:
     home.run("queue workers orders --queue billing --ordered billing")
     home.run(f"{SUBMIT} --idempotency-key order-1 first")
     home.run(f"{SUBMIT} second")
-    home.run("backup bus.backup")
+    home.add_device("reader")
 
     offline = Home(home.path, "http://127.0.0.1:1", [CURRENT])
     with scenario.run_ui(offline) as (origin, token):
@@ -55,7 +55,7 @@ def check(home: Home) -> None:
 def _check_queue(home: Home) -> None:
     (declaration,) = home.run("queue workers orders --queue billing")
     assert (declaration["workers"], declaration["ordered"]) == (["billing"], True)
-    with unibus.sync.connect(home.url, home.user().identity) as client:
+    with unibus.sync.connect(home.url, home.path / "reader.nk") as client:
         jobs = [(job.text, job.idempotency_key) for job in client.room("orders").history()]
     assert jobs == [("first", "order-1"), ("second", None)]
     with home.running("billing", "work", "orders", "--queue=billing", "--ordered", "--", "tr", "a-z", "A-Z"):

@@ -77,8 +77,8 @@ def test_out_of_range_timestamp_becomes_unix_epoch() -> None:
 
 
 def test_delivery_reply_has_start_sequence() -> None:
-    assert parse_delivery_reply(b'{"after":12}') == (12, CONTINUOUS, None, None, 0, None, 0, 0)
-    assert parse_delivery_reply(b'{"after":12,"last":20,"log":3}') == (12, CONTINUOUS, 20, None, 3, None, 0, 0)
+    assert parse_delivery_reply(b'{"after":12}') == (12, CONTINUOUS, None, None, 0, None, 0, 0, False)
+    assert parse_delivery_reply(b'{"after":12,"last":20,"log":3}') == (12, CONTINUOUS, 20, None, 3, None, 0, 0, False)
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from unibus.client._config.identity_file import new_identity
 from unibus.client.client import connect
 from unibus.errors import UnavailableError
 
-SETTLE_SECONDS = 3.0  # for the last saves of the bot's state
+SETTLE_SECONDS = 30.0  # for the last saves of the state, and for the node to release the start's memory
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case]:

@@ -6,11 +6,13 @@ The variable CONSTANTS may hold JSON in the form of `SECONDS`, with further or o
 
 import json
 import os
+import runpy
 import sys
 import threading
 import time
 from importlib import import_module
 from pathlib import Path
+from runpy import run_module
 
 EARLY_PAGE_DELAY = 5.0  # seconds; longer than the gateway's period, so that its check is overdue first
 SECONDS = {
@@ -62,5 +64,16 @@ def prepare(part: str) -> None:
         threading.Thread(target=follow_switch, args=[Path(os.environ["PAGE_EARLY_FILE"])], daemon=True).start()
 
 
-if "--in-server" in sys.orig_argv:
-    prepare("gateway" if "gateway" in sys.orig_argv else "ui")
+def prepare_command(arguments: list[str]) -> None:
+    if "--in-server" in arguments:
+        prepare("gateway" if "gateway" in arguments else "ui")
+
+
+def run_forked_part(module: str, run_name: str) -> object:
+    """A forked part has the supervisor's `orig_argv`, and starts with `runpy.run_module`."""
+    prepare_command(sys.argv)
+    return run_module(module, run_name=run_name)
+
+
+prepare_command(sys.orig_argv)
+runpy.run_module = run_forked_part

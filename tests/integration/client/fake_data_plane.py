@@ -44,8 +44,9 @@ class FakeDataPlane:
                         writer.write(b"PONG\r\n")
                     case ["SUB", subject, sid]:
                         subscriptions[subject] = sid
-                    case ["PUB" | "HPUB", subject, *reply, size]:
-                        data = (await reader.readexactly(int(size) + 2))[:-2]
+                    case ["PUB" | "HPUB" as operation, subject, *reply, size]:
+                        header_size = int(reply.pop()) if operation == "HPUB" else 0
+                        data = (await reader.readexactly(int(size) + 2))[header_size:-2]
                         if subject.endswith(".deliver"):
                             self._deliver(subject.split(".")[1], reply[0], json.loads(data), subscriptions, writer)
         except ConnectionError, asyncio.IncompleteReadError:

@@ -293,12 +293,12 @@ async def test_a_machine_that_is_also_a_worker_is_not_silent(chat: Chat) -> None
 
 async def test_a_number_that_does_not_fit_keeps_its_size(chat: Chat) -> None:
     page, room = chat
-    await room.send({"a": 123456789012, "b": 1234567.891, "c": "98765432109876", "d": 1.2345e-30, "e": -7, "f": 0})
+    await room.send({"a": 123456789012, "b": 1234567.891, "c": "98765432109876", "d": -1.2345e-300, "e": -7, "f": 0})
     await press(page, "Latest")
     await expect(row(page, "bob")).to_contain_text("123456789012")
     await page.set_viewport_size({"width": 1050, "height": 800})
-    assert await page.evaluate(READ_VISIBLE_NUMBERS) == ["123B", "1.23M", "98.8T", "1.2E-30", "-7", "0"]
+    assert await page.evaluate(READ_VISIBLE_NUMBERS) == ["123B", "1.23M", "98.8T", "-1.2E-300", "-7", "0"]
     await check_variants(page, "latest-numbers", "Last message")
     await page.set_viewport_size({"width": 1920, "height": 800})
-    exact = ["123456789012", "1234567.891", "98765432109876", "1.234e-30", "-7", "0"]
+    exact = ["123456789012", "1234567.891", "98765432109876", "-1.234e-300", "-7", "0"]
     assert await page.evaluate(READ_VISIBLE_NUMBERS) == exact

@@ -199,7 +199,9 @@ class ConsumerManager:
             self._deleter.delete_later(delivery)
             self._announce_end(delivery)
 
-    async def request(self, user: str, body: bytes, reply: ReplyCallback, *, wants_slow_heartbeat: bool) -> None:
+    async def request(
+        self, user: str, body: bytes, reply: ReplyCallback, *, wants_slow_heartbeat: bool = False
+    ) -> None:
         """Start handling a request to open a delivery, or to look up its last frame. `reply` gets the response."""
         now = asyncio.get_running_loop().time()
         lookup = registry.parse_lookup(body)

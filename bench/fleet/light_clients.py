@@ -57,6 +57,9 @@ class _Locator:
         node, view = await self._api.locate()
         return nats_addresses(node, view, None, node_ca=await self._api.get_ca(node))
 
+    def describe_delay(self) -> str:
+        return "the node's HTTP port is not responding"
+
     def demote_node(self) -> None:
         pass
 

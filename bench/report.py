@@ -154,6 +154,16 @@ def draw_growth(report: RowReport, path: Path) -> None:
     figure.savefig(path, metadata={"Date": None})
 
 
+def _describe_environments(reports: Reports) -> list[str]:
+    """Return a line for each version and machine, with the rows that were measured there."""
+    rows: dict[str, list[str]] = {}
+    keys = "unibus", "cores", "python", "nats-server", "workload"
+    for number, report in reports.items():
+        environment = ", ".join(f"{key}: {report.environment.get(key)}" for key in keys)
+        rows.setdefault(environment, []).append(str(number))
+    return [f"Rows {', '.join(numbers)}. {environment}" for environment, numbers in rows.items()]
+
+
 @click.command()
 @click.argument("results", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @click.argument("page", type=click.Path(path_type=Path, exists=True, dir_okay=False))
@@ -169,11 +179,7 @@ def main(results: Path, page: Path) -> None:
     if GROWTH_ROW in reports:
         draw_growth(reports[GROWTH_ROW], page.parent / GROWTH_CHART)
         charts.append(f"![Six costs of a bus, by its number of machines]({GROWTH_CHART})")
-    environments = {
-        ", ".join(f"{key}: {report.environment.get(key)}" for key in ("cores", "python", "nats-server", "workload"))
-        for report in reports.values()
-    }
-    parts = [START, format_table(reports), *sorted(environments), *charts, END]
+    parts = [START, format_table(reports), *_describe_environments(reports), *charts, END]
     page.write_text(before + "\n\n".join(parts) + after)
 
 

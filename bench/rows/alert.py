@@ -1,4 +1,10 @@
-"""How long an urgent alert takes from an HTTP request to the push service, through `unibus serve` and through ntfy."""
+"""How long an urgent alert takes from an HTTP request to the push service, through `unibus serve` and through ntfy.
+
+Each gets 200 alerts in 20 rooms, 0.3 s apart, and then 10 without a pause. The push service checks the VAPID signature,
+and each push must decrypt to its alert. ntfy accepts only known push services, so the benchmark changes the address in
+its database. A second `unibus serve` gets the same alerts, and also has 500 open alerts of priority 4 in ten other
+rooms.
+"""
 
 import asyncio
 import secrets

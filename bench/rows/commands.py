@@ -1,4 +1,7 @@
-"""The CPU time of whole commands: `unibus work` around a shell command, a second `room list`, and one send."""
+"""The CPU time of whole commands: `unibus work` around a shell command, a second `room list`, and one send.
+
+The cost of `unibus work` includes the shell command, but not the worker's start or the node.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,7 @@
-"""The CPU time that the encrypted line costs a remote client and its node, compared with cleartext on the NATS port."""
+"""The CPU time that the encrypted line costs a remote client and its node, compared with cleartext on the NATS port.
+
+The node is on loopback, behind an address that counts as another machine's.
+"""
 
 import os
 import secrets

@@ -1,6 +1,9 @@
 """What a fleet costs one node, its machines and its reader as the fleet grows, while old reports expire.
 
 All machines share one address that is not loopback, as behind a NAT, so they use the encrypted line.
+
+The node's memory varies widely so soon after a retention pass. The expiry's time is that pass's, divided by the minutes
+of reports that it deleted.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""What an idle household costs: a node, a gateway, and an interface that hosts people who each have a page open."""
+"""What an idle household costs: a node, a gateway, and an interface that hosts people who each have a page open.
+
+Four hosted users' pages are event streams without a browser. One idle minute is measured with unread messages, and
+another after they are read. Disk writes are the kernel's counter, which stays at 0 on tmpfs.
+"""
 
 import asyncio
 import json

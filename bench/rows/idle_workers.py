@@ -1,4 +1,7 @@
-"""What one job costs beside many idle workers. The workers are separate clients in the benchmark's process."""
+"""What one job costs beside many idle workers. The workers are separate clients in the benchmark's process.
+
+Each job has a reply.
+"""
 
 import asyncio
 import os

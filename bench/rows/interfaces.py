@@ -1,6 +1,9 @@
 """The CPU time of one message through each interface, beside the asyncio library, and of the pipes beside Mosquitto.
 
 Each program runs twice, with many messages and with none, and the difference leaves out its start.
+
+Mosquitto keeps its messages for a persistent session whose subscriber connects afterwards. It gets the lines from two
+runs of `mosquitto_pub`, because one run exits early once its message ids wrap around.
 """
 
 import asyncio

@@ -1,4 +1,9 @@
-"""Jobs in bulk through `queue submit --lines`, and delayed jobs, compared with RQ and with ordinary jobs."""
+"""Jobs in bulk through `queue submit --lines`, and delayed jobs, compared with RQ and with ordinary jobs.
+
+Lateness covers 200 jobs that fall due 130 ms apart, and ends when unibus signs the reply, or when RQ calls the
+function. The rates count 10,000 jobs and their replies, 16 at once. The jobs in random order are stored ten to a frame,
+and all fall due within 0.1 s.
+"""
 
 import asyncio
 import random

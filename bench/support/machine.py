@@ -7,6 +7,7 @@ from importlib.metadata import version
 from pathlib import Path
 from statistics import median
 
+from unibus import __version__
 from unibus.server.broker.process import binary
 
 SYNCS = 50
@@ -18,7 +19,7 @@ async def describe_machine(directory: Path) -> dict[str, object]:
         "machine": platform.machine(),
         "system": platform.system(),
         "python": platform.python_version(),
-        "unibus": version("unibus"),
+        "unibus": __version__,  # an editable installation's metadata can be outdated
         "nats-server": await binary.check_version(binary.find(None)),
         "nats-py": version("nats-py"),
         "aiohttp": version("aiohttp"),

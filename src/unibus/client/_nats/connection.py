@@ -137,7 +137,7 @@ class BrokerConnection:
         used_rooms: Rooms that have used this connection.
         opening_slots: Limits the delivery requests in flight.
         closed_locally: Whether the client closed the connection on purpose.
-        quick_followers: The open deliveries that follow a room, and have the usual idle heartbeat.
+        quick_followers: The tokens of the deliveries that follow a room, and have not asked for a slow heartbeat.
         socket_error: The last network error.
     """
 
@@ -152,7 +152,7 @@ class BrokerConnection:
         self.used_rooms: set[str] = set()
         self.opening_slots = asyncio.Semaphore(MAX_OPENING_DELIVERIES)
         self.closed_locally = False
-        self.quick_followers: set[str] = set()  # tokens
+        self.quick_followers: set[str] = set()
         self.socket_error: OSError | None = None
         self._first_timeout_at: float | None = None
         self._deliveries_opening = 0

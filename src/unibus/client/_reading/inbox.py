@@ -42,6 +42,7 @@ class Inbox:
         busy_timeout: Seconds after which a wait ends although the node keeps sending busy notices.
 
     Attributes:
+        idle_timeout: Can be raised once the node has granted a slow heartbeat.
         is_node_busy: Whether the last message was a busy notice.
     """
 

@@ -360,7 +360,7 @@ class RoomReader:
     ) -> dict[str, str] | None:
         """Return the headers that ask for a slow heartbeat, or list the delivery as quick until `stack` closes.
 
-        One usual heartbeat on a connection is enough to notice a dead link. Only a durable reader asks for a slow
+        One quick heartbeat on a connection is enough to notice a dead link. Only a durable reader asks for a slow
         heartbeat, and so no pager, asker or worker does.
         """
         if not self._follow:
@@ -444,7 +444,7 @@ class RoomReader:
         replica = self._replica
         idle_timeout = self._inbox.idle_timeout
         idle_seconds = min(max(0.0, seconds), idle_timeout)
-        head_start = idle_timeout - IDLE_TIMEOUT  # only a single node is slow, and it cannot lag
+        head_start = idle_timeout - IDLE_TIMEOUT  # safe, because only a single node grants slow heartbeats
         if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory, head_start):
             self._context.flusher.mark_dirty()
 

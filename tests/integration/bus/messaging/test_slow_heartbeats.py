@@ -78,9 +78,12 @@ async def test_removal_is_enforced_in_time_with_slow_heartbeats(
         (reader,) = vars(further)["_session"].readers
         validator = vars(reader)["_validator"]
         record_idle = validator.record_idle
-        results = []
-        monkeypatch.setattr(validator, "record_idle", lambda *arguments: results.append(record_idle(*arguments)))
+        began_enforcing = []  # one entry for each heartbeat
+        monkeypatch.setattr(
+            validator, "record_idle", lambda *arguments: began_enforcing.append(record_idle(*arguments))
+        )
         await further.rotate()  # a new head, as after a removal
         for _ in range(int(IDLE_GRACE_PERIOD / SLOW_HEARTBEAT_INTERVAL)):
             RoomReader._record_idle(reader, SLOW_HEARTBEAT_INTERVAL - 0.1)  # noqa: SLF001 - spares five minutes
-    assert True in results
+    # The first heartbeat notices the new head, and the shortened grace period of 230 s takes eight more.
+    assert began_enforcing == [False] * 8 + [True, False]

@@ -58,6 +58,7 @@ def _check_queue(home: Home) -> None:
     with unibus.sync.connect(home.url, home.path / "reader.nk") as client:
         jobs = [(job.text, job.idempotency_key) for job in client.room("orders").history()]
     assert jobs == [("first", "order-1"), ("second", None)]
-    with home.running("billing", "work", "orders", "--queue=billing", "--ordered", "--", "tr", "a-z", "A-Z"):
+    worker = "work orders --queue=billing --ordered --since=start -- tr a-z A-Z"  # the stored jobs are old by now
+    with home.running("billing", *worker.split()):
         texts = [line["text"] for line in home.run("tail orders --since start --limit 4")]
     assert texts == ["first", "second", "FIRST", "SECOND"]

@@ -49,7 +49,7 @@ class StreamCheckpoint(BaseModel):
         last: The last sequence.
         messages: The number of frames; None if unknown, such as while frames were being deleted on purpose.
         lost: A description of a known loss.
-        lost_until: The stream's last frame number when the loss was found; None if unknown.
+        lost_until: A frame number after which nothing is missing; None if unknown.
         suspect: Keeps `LossDetector.replica_suspect` across restarts.
         damaged: Keeps `LossDetector.replica_damaged` across restarts.
         unrepaired: The damage that the latest scrub found, unless another replica may have those frames.
@@ -284,7 +284,7 @@ class LossDetector:
                 await rooms_stream.set_numbering(conns, self._numbering)
             self._truncated_at = None
             self._last_acknowledged = 0
-            await self._save(checkpoint)
+            await self._save(checkpoint, last_intact)
             await self._store_last_loss(conns, state)
         if self.loss is not None:
             self._log.error("messages are lost", reason=self.loss)
@@ -330,12 +330,14 @@ class LossDetector:
                 self._uncounted_until = time.monotonic() + LATE_PURGE_SECONDS
                 raise
 
-    async def _save(self, checkpoint: StreamCheckpoint) -> None:
+    async def _save(self, checkpoint: StreamCheckpoint, loss_end: int | None = None) -> None:
+        """Write the file. A new loss ends at the sequence `loss_end`, or else at the stream's end."""
         unknown_fields = self._checkpoint.model_extra or {}
         flags = {"suspect": self.replica_suspect, "damaged": self.replica_damaged, "unrepaired": self._unrepaired}
         lost_until = self._checkpoint.lost_until
         if checkpoint.lost != self._checkpoint.lost or lost_until is None:
-            lost_until = self._numbering.end(checkpoint.last) if checkpoint.lost else None
+            loss_end = checkpoint.last if loss_end is None else loss_end
+            lost_until = self._numbering.end(loss_end) if checkpoint.lost else None
         checkpoint = checkpoint.model_copy(update={**unknown_fields, **flags, "lost_until": lost_until})
         if time.monotonic() < self._uncounted_until:
             checkpoint = checkpoint.model_copy(update={"messages": None})

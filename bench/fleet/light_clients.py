@@ -103,7 +103,8 @@ class _Logs:
     async def _fetch_all(self) -> None:
         for delay in backoff_delays():
             with suppress(UnibusError):
-                await for_each(self._fetch, self._heads, len(self._heads))
+                for name in self._heads:
+                    await self._fetch(name)
                 self.checked_at = time.monotonic()
                 return
             await asyncio.sleep(delay)

@@ -96,15 +96,17 @@ class LogFollower:
         if self.missed_until > -inf:
             self._replica.record_outage()
         self.missed_until = time.monotonic()
-        for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
-            self._schedule(name)
+        self._schedule(DIRECTORY)
+        for room_id, room in self._rooms.items():
+            if room.in_use:  # a request beside the directory's would cost the node another TLS handshake
+                self._schedule(room_log(room_id), after=self.tasks[DIRECTORY])
         self._notify_watchers(None)
 
     def _notify_watchers(self, room_id: str | None) -> None:
         for watcher in self.watchers:
             watcher(room_id)
 
-    def _schedule(self, name: str, record: bytes | None = None) -> None:
+    def _schedule(self, name: str, record: bytes | None = None, *, after: asyncio.Task[None] | None = None) -> None:
         pending = self._pending.setdefault(name, [])
         self._scheduled_at[name] = time.monotonic()
         if record is None or pending is None or len(pending) == MAX_PENDING_RECORDS:
@@ -112,10 +114,12 @@ class LogFollower:
         else:
             pending.append(record)
         if name not in self.tasks:
-            self.tasks[name] = asyncio.create_task(self._process_pending(name), name=f"follow {name}")
+            self.tasks[name] = asyncio.create_task(self._process_pending(name, after), name=f"follow {name}")
 
-    async def _process_pending(self, name: str) -> None:
+    async def _process_pending(self, name: str, after: asyncio.Task[None] | None) -> None:
         try:
+            if after is not None:
+                await asyncio.wait([after])
             while name in self._pending:
                 await self._update(name, self._pending.pop(name))
         finally:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -175,6 +176,28 @@ async def test_announcement_does_not_replace_sync_after_reconnect(server: FakeCo
     context_of(bob).follower.catch_up()
     await announce(server, bob, DIRECTORY, server.world.logs[DIRECTORY][-2])
     assert directory_of(bob).head == server.world.directory.head
+
+
+async def test_sync_after_reconnect_needs_one_connection(
+    server: FakeControlPlane, bob: Client, room_id: str, monkeypatch
+) -> None:
+    client_addresses = []
+
+    async def respond(log: str, request: web.Request) -> web.Response:
+        client_addresses.append(request.transport.get_extra_info("peername"))
+        return server.records(log, request)
+
+    server.handlers["/v1/directory/records"] = partial(respond, DIRECTORY)
+    server.handlers[f"/v1/rooms/{room_id}/records"] = partial(respond, room_log(room_id))
+    room = await bob.room(room_id)
+    monkeypatch.setattr(type(session_of(room)), "in_use", True)
+    server.world.rotate(room_id)
+    client_addresses.clear()
+    context_of(bob).follower.catch_up()
+    await asyncio.gather(*context_of(bob).follower.tasks.values())
+    assert state_of(room).head == server.world.rooms[room_id].head
+    assert len(client_addresses) == 2
+    assert len(set(client_addresses)) == 1
 
 
 async def test_an_announcement_completes_an_interrupted_sync(

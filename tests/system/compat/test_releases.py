@@ -3,7 +3,7 @@
 import asyncio
 import io
 import json
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, aclosing
 from pathlib import Path
 from typing import Any
 
@@ -158,6 +158,19 @@ async def upgrade_nodes(cluster: Cluster, traffic: Traffic) -> None:
         await node.start()
         await cluster.wait_for(lambda health: health["status"] == "ok" and health["in_sync"])
     await traffic.wait_progress()
+
+
+async def test_durable_readers_of_several_rooms_work_with_the_previous_node(old: Path, tmp_path: Path) -> None:
+    async with run_bus(tmp_path / "data", users=["ada"], process=True) as bus, AsyncExitStack() as stack:
+        await bus.stop()
+        await bus.launch(launcher=launcher_of(old))
+        ada = await stack.enter_async_context(bus.connect_as("ada", state=tmp_path / "state"))
+        for name in ("first", "second", "third"):  # all readers but the first ask for a slow heartbeat
+            room = await ada.create_room(name)
+            messages = await stack.enter_async_context(aclosing(room.messages("start", durable="archiver")))
+            for text in ("stored", "live"):
+                await room.send(text)
+                assert (await anext(messages)).text == text
 
 
 async def test_node_goes_back_after_writing_batches(old: Path, tmp_path: Path) -> None:

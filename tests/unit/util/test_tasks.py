@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from unibus._util.tasks import MIN_ITEMS_PER_THREAD, BackgroundTasks, cancel_tasks, map_in_threads
+from tests.support.virtual_room import VirtualLoop
+from unibus._util.tasks import MIN_ITEMS_PER_THREAD, BackgroundTasks, cancel_tasks, map_in_threads, wait_for_tick
 
 
 async def swallow_cancellations(times: int, cancellations: list[int]) -> None:
@@ -160,3 +161,15 @@ async def test_thread_error_propagates() -> None:
         await map_in_threads(
             lambda numbers: [1 // number for number in numbers], range(-MIN_ITEMS_PER_THREAD, MIN_ITEMS_PER_THREAD)
         )
+
+
+@pytest.mark.parametrize(("start", "end"), [(0.3, 2), (1.9, 2), (2, 4), (1.999, 4)])
+def test_polls_wake_at_the_same_tick_and_only_once(start: float, end: float) -> None:
+    """An event loop may end a sleep a little early, as at 1.999."""
+
+    async def wait() -> float:
+        await asyncio.sleep(start)
+        await wait_for_tick(2)
+        return asyncio.get_running_loop().time()
+
+    assert asyncio.run(wait(), loop_factory=VirtualLoop) == pytest.approx(end)

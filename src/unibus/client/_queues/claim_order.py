@@ -127,16 +127,16 @@ class ClaimOrder:
             busy = {job.worker for job in self._state.active.values() if job.worker}
             if not all(map(self._is_failing, busy)):
                 return BROKEN_WAIT
-        own_rank = self._rank(worker, retry)
-        ahead = [other.slots for name, other in self._idle.items() if self._rank(name, retry) < own_rank]
+        failed_by = self._failed_by.get(retry) if retry else None
+        own_rank = self._rank(worker, self._idle.get(worker, _IdleWorker()), failed_by)
+        ahead = [other.slots for name, other in self._idle.items() if self._rank(name, other, failed_by) < own_rank]
         if ahead and (own_rank.has_failed_job or own_rank.failed_at):
             return MAX_WAIT
         return min(MAX_WAIT, WAIT_PER_WORKER * len(ahead)) if sum(ahead) >= jobs else 0
 
-    def _rank(self, worker: str, retry: str | None) -> _Rank:
-        idle = self._idle.get(worker, _IdleWorker())
-        has_failed_job = retry is not None and self._failed_by.get(retry) == worker
-        return _Rank(has_failed_job, self._failures.get(worker, _Failures()).last_at, idle.jobs, idle.age)
+    def _rank(self, worker: str, idle: _IdleWorker, failed_by: str | None) -> _Rank:
+        failed_at = self._failures[worker].last_at if worker in self._failures else 0
+        return _Rank(worker == failed_by, failed_at, idle.jobs, idle.age)
 
     def stop_waiting(self) -> None:
         """Note that the worker has nothing to ask for, or that it has asked."""

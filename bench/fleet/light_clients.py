@@ -31,6 +31,7 @@ from unibus.model.records import DIRECTORY, Head
 
 CONCURRENT_LOGINS = 20
 MAX_CONNECTION_ATTEMPTS = 100
+GC_THRESHOLD = 200_000  # objects; with the default, this process collects during a tenth of the fleet's return
 _OUTAGE_ERRORS = (NatsError, OSError, UnibusError)
 
 
@@ -214,6 +215,8 @@ async def run_machines(
         await for_each(connect, clients, CONCURRENT_LOGINS)
         gc.freeze()  # collecting among so many clients would delay them all
         stack.callback(gc.unfreeze)
+        stack.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(GC_THRESHOLD)
         reporter = asyncio.create_task(report())
         try:
             yield clients, counts

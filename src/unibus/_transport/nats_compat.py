@@ -44,6 +44,7 @@ _HEADER_VERSION = b"NATS/1.0"
 _REQUIRED_NAMES = (
     *("_auth_configured", "_connect_to_server", "_pings_outstanding", "_ps", "_public_nkey", "_subs", "_transport"),
     *("_process_err", "_process_info", "_process_msg", "_process_ping", "_process_pong", "_transport_encrypted"),
+    *("_pongs", "_send_ping"),
 )
 
 

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any, cast, override
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
@@ -37,6 +37,8 @@ lazy from unibus.client._nats.websocket import (
 CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals
 MAX_MISSED_PINGS = 2
+MAX_SKIPPED_PINGS = 4
+"""Pings in a row that an idle sender leaves out. Relaying a fleet's pings would be most of its node's work."""
 MIN_PROGRESS_BYTES = 4096
 """Received bytes that show a download in progress during one timeout. Heartbeats alone stay below this."""
 SLOW_UPLOAD_SECONDS = 0.5  # an upload that has taken this long explains a caller's timeout
@@ -46,6 +48,7 @@ MAX_BUFFERED_BYTES = 256 * 1024
 MAX_OPENING_DELIVERIES = 16
 """Limit for delivery requests in flight, because a node queues a user's requests and more would time out or fail."""
 _NO_TIMEOUT = 10**6  # seconds; nats-py requires a number
+_SENDER_SUBJECTS = (events(""), inbox_prefix(""))  # the prefixes of announcements, and of acknowledgements and replies
 _PERMISSION_VIOLATION = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 
@@ -83,6 +86,8 @@ class NatsClient(nats_compat.HardenedClient):
         super().__init__(nkey=key.public, ordered=True)
         self._key = key
         self._websocket: WebSocketTransport | None = None
+        self._published_at_ping = 0
+        self._skipped_pings = 0
 
     @property
     def received_bytes(self) -> int:
@@ -112,6 +117,24 @@ class NatsClient(nats_compat.HardenedClient):
             handler(msg)
 
         return await self.subscribe(subject, cb=callback, pending_msgs_limit=-1, pending_bytes_limit=-1)
+
+    @property
+    def _is_idle_sender(self) -> bool:
+        """Whether nothing was published since the last ping, no pong is due, and no room is read or listened to."""
+        if self._pongs or self.stats["out_msgs"] != self._published_at_ping:
+            return False
+        return all(subscription.subject.startswith(_SENDER_SUBJECTS) for subscription in self._subs.values())
+
+    @override
+    async def _send_ping(self, future: asyncio.Future[Any] | None = None) -> None:
+        """Send a ping, unless it is a periodic one, which has no `future`, and can be skipped."""
+        if future is None and self._skipped_pings < MAX_SKIPPED_PINGS and self._is_idle_sender:
+            self._skipped_pings += 1
+            self._pings_outstanding = 0
+            return
+        self._skipped_pings = 0
+        self._published_at_ping = self.stats["out_msgs"]
+        await super()._send_ping(future)
 
     async def shutdown(self) -> None:
         """Close the connection, and release the socket even if that fails."""

@@ -57,7 +57,9 @@ class NodeCa:
         self.pem = ca.certificate
         self._key = ca.key
         self.digest = ca_digest(ssl.PEM_cert_to_DER_cert(self.pem.decode()))
-        return create_server_context(self._directory / auto.CERTIFICATE_FILE)
+        context = create_server_context(self._directory / auto.CERTIFICATE_FILE)
+        context.num_tickets = 0  # they take a fifth of a handshake, and unibus clients resume no sessions
+        return context
 
     async def accept_note(self, digest: str) -> None:
         """Store the key before an admin's note confirms it, so that each backup with the note has the key.

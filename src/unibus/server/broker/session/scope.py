@@ -35,6 +35,7 @@ class SessionScope:
 
     def __init__(self, backend: NatsBackend) -> None:
         self._backend = backend
+        self._has_lost_connection = False
         self._cleanup = contextlib.AsyncExitStack()
         self.tasks = BackgroundTasks(self._on_task_error)
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -91,11 +92,13 @@ class SessionScope:
             log.error("background task failed", task=name, exc_info=error)
         if isinstance(error, StartupError):
             self.fatal = error
-        self._fail(f"nats-server health check failed: {error}")
+        if not self._has_lost_connection:  # otherwise the error is only a consequence, and the run is about to fail
+            self._fail(f"nats-server health check failed: {error}")
 
     def _on_connection_lost(self, lost: asyncio.Future[str]) -> None:
         # A dying nats-server drops its connections first. Its exit status, a moment later, is the better reason.
         if not lost.cancelled():
+            self._has_lost_connection = True
             asyncio.get_running_loop().call_later(_EXIT_STATUS_DELAY, self._fail, lost.result())
 
     async def _stop_nats(self) -> None:

@@ -38,7 +38,7 @@ CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals
 MAX_MISSED_PINGS = 2
 MAX_SKIPPED_PINGS = 4
-"""Pings in a row that an idle sender leaves out. Relaying a fleet's pings would be most of its node's work."""
+"""Pings in a row that an idle sender leaves out, because the daemon must relay each ping of a whole fleet."""
 MIN_PROGRESS_BYTES = 4096
 """Received bytes that show a download in progress during one timeout. Heartbeats alone stay below this."""
 SLOW_UPLOAD_SECONDS = 0.5  # an upload that has taken this long explains a caller's timeout

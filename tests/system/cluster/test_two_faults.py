@@ -30,6 +30,11 @@ def codes(health: Health) -> set[str]:
     return set(health["reason_codes"].values())
 
 
+def count_voters(health: Health) -> int | None:
+    """A node that is still starting reports no cluster."""
+    return health["cluster"] and health["cluster"]["size"]
+
+
 def is_unconfirmed(health: Health) -> bool:
     history = health["broker"]["history"]
     return bool(history and history["served"] and history["unconfirmed"] and "history-unconfirmed" in codes(health))
@@ -131,7 +136,7 @@ async def test_returned_voter_is_removed_only_once_all_other_nodes_are_healthy(c
     await cluster["n2"].stop()
     await old.start()
     running = [*cluster.others("n2"), old]
-    await cluster.wait_for(lambda health: "node-removed" in codes(health) and health["cluster"]["size"] == 4, running)
+    await cluster.wait_for(lambda health: "node-removed" in codes(health) and count_voters(health) == 4, running)
     await asyncio.sleep(10)  # several chances to decide
     assert await read_history(cluster) == MESSAGES
     assert old.running.process.returncode is None

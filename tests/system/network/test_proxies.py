@@ -132,6 +132,7 @@ def run_queue_commands(ada: CliUser) -> None:
     assert "1 job" in ada.run_ok("queue", "cancel", "ops", "--queue", "idle", position)
     assert "0 jobs" in ada.run_ok("queue", "purge", "ops", "--queue", "idle")
     assert "idle" in ada.run_ok("queue", "list", "ops")
+    assert "ada" in ada.run_ok("queue", "workers", "ops", "--queue", "idle")
     assert "0 failed" in ada.run_ok("queue", "show", "ops", "--queue", "idle")
     assert "0 jobs" in ada.run_ok("queue", "retry", "ops", "--queue", "idle", "--all")
 
@@ -250,6 +251,7 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     assert "ends at the proxy; cleartext from there, on loopback" in ada.run_ok("health")
     assert " proxy " in ada.run_ok("cluster", "posture", site.url)
     assert "nothing was rolled back" in ada.run_ok("rollback", "accept")
+    assert "nothing to confirm" in ada.run_error("node-key", "confirm", "0" * 64)
     assert problems(bob) == {}
 
     tls = ssl.create_default_context(cafile=site.authority.ca)

@@ -19,10 +19,12 @@ from schemathesis.engine import events, from_schema
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import SigningKey
+from unibus.server.http.parameters import MAX_WAIT_SECONDS
 
 # Schema-valid input can still be rejected, for example as an unsigned record or for its size.
 _CLIENT_ERRORS = ["400", "401", "403", "404", "405", "409", "413", "422"]
 _SETTINGS: Mapping[str, Any] = {
+    "request-timeout": 2 * MAX_WAIT_SECONDS,  # a long poll may take its whole wait
     "generation": {"deterministic": True, "database": "none"},
     "phases": {"stateful": {"enabled": False}},
     "checks": {

@@ -1,7 +1,7 @@
 """The web interface in Chromium: opening a large room, and typing while messages arrive.
 
-The interface searches a room's last 20,000 messages for open questions and alerts when it first sees that room. It
-shows the messages first, and this row does not include the search.
+The interface searches a room's last 20,000 messages for open questions and alerts when it first sees that room. The
+first view waits for that search, so this row includes it.
 """
 
 import asyncio

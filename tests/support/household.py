@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import ssl
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -28,11 +29,12 @@ from tests.system.ui.test_phone import PHONE, tap
 from unibus.apps._web import serve
 
 TIMEOUT = 180  # seconds
+# A component's first process is forked and takes a title. After a restart, the component has its own command line.
 COMMANDS = {
     "nats-server": "nats-server.conf",
-    "node": "unibus.server.daemon",
-    "gateway": " gateway --",
-    "interface": " ui --",
+    "node": r"unibus node *$|unibus\.server\.daemon",
+    "gateway": "unibus gateway *$| gateway --",
+    "interface": "unibus interface *$| ui --",
     "caddy": "caddy run --adapter",
     "server": "unibus serve",
 }
@@ -47,7 +49,7 @@ class Deployment(ABC):
         authority: The certificate of the CA that has signed the server's, once that runs.
         shares_disk: Whether the backups are on the data's file system.
         copy_command: What copies the backups elsewhere.
-        commands: A part of each process's command line, by its name.
+        commands: A regular expression for each process's command line, by its name.
     """
 
     origin: str
@@ -90,7 +92,7 @@ class Deployment(ABC):
         """Keep only the backups, and start a server from them."""
 
     def find_process(self, name: str) -> int:
-        (line,) = (line for line in self.list_processes().splitlines() if self.commands[name] in line)
+        (line,) = (line for line in self.list_processes().splitlines() if re.search(self.commands[name], line))
         return int(line.split()[0])
 
 

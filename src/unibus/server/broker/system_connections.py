@@ -48,6 +48,12 @@ _NOT_RESPONDING = "nats-server is not responding"
 Deadline = contextlib.AbstractAsyncContextManager[asyncio.Timeout]
 
 
+class _Response[M](BaseModel):
+    """nats-server's response to a system request."""
+
+    data: M
+
+
 @dataclass(frozen=True)
 class SessionJetStream(JetStream):
     """A JetStream client that turns every failure into BrokerUnavailableError, and fails fast once `lost` is set.
@@ -177,7 +183,7 @@ class SystemConnections:
 
     async def whoami(self, client: Client) -> dict[str, object]:
         """Return nats-server's USER.INFO for a connection: the connection's account and the `server_id`."""
-        return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SYSTEM_TIMEOUT)
+        return await self._request_json(client, "$SYS.REQ.USER.INFO", None)
 
     @property
     def server_id(self) -> str:
@@ -199,7 +205,7 @@ class SystemConnections:
 
     async def request_system(self, target: str, body: object = None) -> dict[str, object]:
         """Send a system request, such as `<id>.VARZ`, and return the response."""
-        return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body, SYSTEM_TIMEOUT)
+        return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body)
 
     async def query[M: BaseModel](self, model: type[M], target: str, body: object = None) -> M:
         """Send a system request and parse the response's data as `model`.
@@ -207,9 +213,9 @@ class SystemConnections:
         Raises:
             BrokerUnavailableError: The request failed or the response is malformed.
         """
-        response = await self.request_system(target, body)
+        response = await self._request(self.system, f"$SYS.REQ.SERVER.{target}", body)
         try:
-            return model.model_validate(response.get("data"))
+            return _Response[model].model_validate_json(response).data  # type: ignore[valid-type]
         except ValidationError as error:
             raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error
 
@@ -222,12 +228,16 @@ class SystemConnections:
             )
             await asyncio.gather(*kicks)
 
-    async def _request_json(self, client: Client, subject: str, body: object, timeout: float) -> dict[str, object]:
+    async def _request(self, client: Client, subject: str, body: object) -> bytes:
         data = b"" if body is None else dump_json(body)
-        request = partial(client.request, subject, data, timeout=timeout)
-        reply = await _run_request(request, self.lost, asyncio.timeout(timeout))
+        request = partial(client.request, subject, data, timeout=SYSTEM_TIMEOUT)
+        reply = await _run_request(request, self.lost, asyncio.timeout(SYSTEM_TIMEOUT))
+        return reply.data
+
+    async def _request_json(self, client: Client, subject: str, body: object) -> dict[str, object]:
+        response = await self._request(client, subject, body)
         try:
-            return dict(json.loads(reply.data))
+            return dict(json.loads(response))
         except (ValueError, TypeError) as error:
             raise BrokerUnavailableError(f"nats-server's response to {subject} is not a JSON object") from error
 

@@ -278,6 +278,7 @@ def test_killed_hook_approves_nothing(gemini: AgentAccount) -> None:
     with calling(gemini, SHELL) as shell:
         abandoned = gemini.next_message()
         hook, _ = gemini.find_hook()
+        os.kill(hook, signal.SIGSTOP)  # or the hook could notice that its shell is gone, and withdraw the question
         shell.kill()
         os.kill(hook, signal.SIGKILL)
         assert read_decision(shell)["decision"] == "deny"

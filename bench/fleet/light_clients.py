@@ -77,8 +77,9 @@ class _Logs:
 
     early_rooms = ()
 
-    def __init__(self, api: ControlApi, heads: Mapping[str, Head]) -> None:
+    def __init__(self, api: ControlApi, heads: Mapping[str, Head], users: int) -> None:
         self.checked_at = -math.inf
+        self._users = users
         self._api = api
         self._heads = heads
         self._task: asyncio.Task[None] | None = None
@@ -87,6 +88,9 @@ class _Logs:
         return True
 
     may_write = may_subscribe
+
+    def count_users(self) -> int:
+        return self._users
 
     def on_announcement(self, _announcement: object) -> None:
         pass
@@ -115,32 +119,27 @@ class _Logs:
 
 
 class _PacedManager(ConnectionManager):
-    """Skips its attempt to connect while many other machines of this process are making theirs.
+    """Waits for its turn while many other machines of this process are trying to connect.
 
     Real machines each have a CPU. One process that makes all their handshakes at once misses its own timeouts.
     """
 
-    _attempts = 0
+    attempts: asyncio.Semaphore
 
     async def _connect(self) -> BrokerConnection:
-        if _PacedManager._attempts >= MAX_CONNECTION_ATTEMPTS:
-            raise TimeoutError
-        _PacedManager._attempts += 1
-        try:
+        async with self.attempts:
             return await super()._connect()
-        finally:
-            _PacedManager._attempts -= 1
 
 
 class LightClient:
-    """Keeps one machine connected, from `open` until `close`."""
+    """Keeps one machine connected, from `open` until `close`. All of the bus's `users` share `attempts`."""
 
-    def __init__(self, url: str, machine: Machine) -> None:
+    def __init__(self, url: str, machine: Machine, users: int, attempts: asyncio.Semaphore) -> None:
         identity = machine.identity
         self._machine = machine
         self._api = ControlApi(url, identity.signing, time.time)
         self._api.bus = machine.bus
-        self._logs = _Logs(self._api, machine.heads)
+        self._logs = _Logs(self._api, machine.heads, users)
         self._connections = _PacedManager(
             identity.nats_login(machine.bus, identity.device.nkey),
             cast("BrokerLocator", _Locator(self._api)),
@@ -148,6 +147,7 @@ class LightClient:
             cast("LogFollower", self._logs),
             warn_after=SEND_TIMEOUT,
         )
+        self._connections.attempts = attempts
         self._connections.add_room(machine.room)
 
     @property
@@ -185,7 +185,8 @@ async def run_machines(
     Yields:
         The clients, and the numbers of reports "stored" and "failed". On exit, these include the reports in flight.
     """
-    clients = [LightClient(url, machine) for machine in machines]
+    attempts = asyncio.Semaphore(MAX_CONNECTION_ATTEMPTS)
+    clients = [LightClient(url, machine, len(machines), attempts) for machine in machines]
     counts = Counter[str]()
     sends: dict[LightClient, asyncio.Task[None]] = {}
 

@@ -16,6 +16,7 @@ class StubBus:
     def __init__(self, locate: Callable[[], Awaitable[list[NatsAddress]]]) -> None:
         self.locate = locate
         self.login_error: Exception | None = None
+        self.users = 1
         self.login_checks = self.catch_ups = 0
 
     def create_manager(self, warn_after: float = OFFLINE_WARNING_DELAY) -> ConnectionManager:
@@ -33,6 +34,9 @@ class StubBus:
         return True
 
     may_write = may_subscribe
+
+    def count_users(self) -> int:
+        return self.users
 
     async def check_login(self) -> None:
         self.login_checks += 1

@@ -1,6 +1,7 @@
 """The connection manager retries transient failures and reports fatal ones to waiters."""
 
 import asyncio
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from unittest.mock import AsyncMock
@@ -10,6 +11,7 @@ from nats.errors import Error as NatsError
 
 from tests.support.connections import StubBus
 from tests.support.polling import eventually
+from tests.support.virtual_room import VirtualLoop
 from unibus._errors import BrokerUnavailableError, UnreachableError
 from unibus.client._nats.dialer import NatsAddress, is_overload_error
 from unibus.client._nats.manager import ConnectionManager
@@ -104,3 +106,39 @@ async def test_overload_does_not_trigger_access_check() -> None:
         manager.start()
         await retried.wait()
         assert bus.login_checks == 0
+
+
+def time_second_attempt(users, needed_at):
+    """Return when a client tries again whose first attempt fails at once. Someone waits from `needed_at` on."""
+
+    async def run():
+        times = asyncio.Queue()
+
+        async def locate():
+            times.put_nowait(asyncio.get_running_loop().time())
+            raise TimeoutError
+
+        async def acquire_later():
+            await asyncio.sleep(needed_at)
+            await manager.acquire()
+
+        bus = StubBus(locate)
+        bus.users = users
+        async with open_manager(bus) as manager:
+            manager.start()
+            waiter = asyncio.create_task(acquire_later())
+            await times.get()
+            second = await times.get()
+            waiter.cancel()
+            return second
+
+    return asyncio.run(run(), loop_factory=VirtualLoop)
+
+
+@pytest.mark.parametrize(
+    ("users", "needed_at", "expected"),
+    [(5, 999, 0.2), (1000, 999, 20.1), (30_000, 999, 60.1), (3000, 7, 7), (3000, 0, 0.1)],
+)
+def test_idle_client_waits_longer_on_a_larger_bus_until_it_is_needed(users, needed_at, expected, monkeypatch):
+    monkeypatch.setattr(random, "uniform", max)
+    assert time_second_attempt(users, needed_at) == pytest.approx(expected)

@@ -60,6 +60,8 @@ PROBE_TIMEOUT = 2
 FAILOVER_TIMEOUT = 6.0  # seconds without any reply before trying another node
 OFFLINE_WARNING_DELAY = 15.0  # seconds; longer than a node restart
 LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from a stopping nats-server
+IDLE_RECONNECT_RATE = 50  # idle clients a second, if each user has one; a small node admits about as many
+MAX_IDLE_RECONNECT_DELAY = 60.0  # seconds
 
 log = logging.getLogger("unibus.client")
 
@@ -89,6 +91,11 @@ class RoomAccess:
         if state is None:
             return room in self.early_rooms
         return state.may_write(self._replica.user, self._replica.directory)
+
+    def count_users(self) -> int:
+        """Return the number of users who are not revoked."""
+        directory = self._replica.directory
+        return sum(map(directory.is_active, directory.users))
 
     async def check_login(self) -> None:
         """Raise if this identity may not log in at all, as after its revocation."""
@@ -136,6 +143,7 @@ class ConnectionManager:
         self._waiters: dict[object, str] = {}
         self._connection: BrokerConnection | None = None
         self._changed = asyncio.Condition()
+        self._needed = asyncio.Event()  # set if anyone has waited since the last connection opened
         self._tasks = BackgroundTasks(log_internal_errors(log))
         self._task: asyncio.Task[None] | None = None
         self._failure: UnibusError | None = None
@@ -181,6 +189,7 @@ class ConnectionManager:
                     if room is not None:
                         self._request_room(room, write=write)
                         self._waiters.setdefault(waiter, room)
+                    self._needed.set()
                     await self._changed.wait()
             finally:
                 self._waiters.pop(waiter, None)
@@ -306,8 +315,7 @@ class ConnectionManager:
         while True:
             self._schedule_warning()
             try:
-                async with asyncio.timeout(CONNECT_TIMEOUT):
-                    connection = await self._connect()
+                connection = await self._connect()
             except (NatsError, OSError, TimeoutError, UnibusError) as error:
                 log.debug("cannot connect to NATS: %s", error)
                 # Skip a node that fails TLS checks, and report the error only if all nodes do.
@@ -321,7 +329,7 @@ class ConnectionManager:
                 if fatal_error is not None:
                     await self._fail(fatal_error)
                     return
-                await asyncio.sleep(next(backoff))
+                await self._wait_to_reconnect(next(backoff))
                 continue
             self._cancel_warning()
             outage_log().record_success("nats")
@@ -337,7 +345,17 @@ class ConnectionManager:
                 backoff = backoff_delays()
             if closed and not connection.closed_locally:
                 # Avoid a reconnect storm, and a busy loop if nats-server accepts and then drops connections.
-                await asyncio.sleep(next(backoff))
+                await self._wait_to_reconnect(next(backoff))
+
+    async def _wait_to_reconnect(self, delay: float) -> None:
+        """Wait for `delay` seconds, and on a large bus longer, unless someone needs the connection.
+
+        A restart disconnects all clients at once. Idle clients spread their return, so that the others go first.
+        """
+        await asyncio.sleep(delay)
+        spread = min(self._access.count_users() / IDLE_RECONNECT_RATE, MAX_IDLE_RECONNECT_DELAY)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._needed.wait(), random.uniform(0, spread))  # noqa: S311 - jitter
 
     @property
     def is_slow(self) -> bool:
@@ -423,9 +441,10 @@ class ConnectionManager:
     async def _connect(self) -> BrokerConnection:
         dialer = Dialer(self._open)
         try:
-            addresses = await self._locator.locate()
-            address, connection = await dialer.dial(addresses)
-        except BaseException as error:  # a timeout arrives as a cancellation
+            async with asyncio.timeout(CONNECT_TIMEOUT):
+                addresses = await self._locator.locate()
+                address, connection = await dialer.dial(addresses)
+        except Exception as error:
             self.last_error = dialer.failure or str(error) or self._locator.describe_delay()
             raise
         self.last_error = None
@@ -467,6 +486,7 @@ class ConnectionManager:
                     overlapped = not previous.closed.is_set()
             async with self._changed:
                 self._connection = connection
+                self._needed.clear()
                 self._changed.notify_all()
         except BaseException:
             await connection.close()

@@ -17,7 +17,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from structlog.typing import FilteringBoundLogger
 
 from unibus._errors import BrokerUnavailableError
-from unibus._util.files import replace
+from unibus._util.files import overwrite_padded, replace
 from unibus.model.numbering import CONTINUOUS
 from unibus.model.subjects import STREAM
 from unibus.server.broker.stream import rooms_stream
@@ -343,9 +343,12 @@ class LossDetector:
             checkpoint = checkpoint.model_copy(update={"messages": None})
         if checkpoint == self._checkpoint and self._path.exists():
             return
+        # An operator accepts a loss by removing the file. Only a write in place cannot bring the file back.
+        is_known_loss = checkpoint.lost is not None and checkpoint.lost == self._checkpoint.lost
+        write = overwrite_padded if is_known_loss else replace
         self._checkpoint = checkpoint
         try:
-            await asyncio.to_thread(replace, self._path, checkpoint.model_dump_json().encode())
+            await asyncio.to_thread(write, self._path, checkpoint.model_dump_json().encode())
         except OSError as error:
             self._log.warning("cannot save the message checkpoint", reason=error.strerror)
 

@@ -1,12 +1,22 @@
 """Comparing the stream with its checkpoint, and checking disk space."""
 
+import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from tests.support.broker.harness import LogRecorder
+from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.disk import describe_space_problem
-from unibus.server.broker.stream.loss import LossDetector, StreamCheckpoint, describe_unreadable, next_checkpoint
+from unibus.server.broker.stream.loss import (
+    CHECKPOINT_FILE,
+    LossDetector,
+    StreamCheckpoint,
+    describe_unreadable,
+    next_checkpoint,
+    read_checkpoint,
+)
 from unibus.server.services.interfaces import StreamState
 
 
@@ -60,3 +70,32 @@ def test_disk_space_check(tmp_path: Path) -> None:
 def test_no_frame_is_acknowledged_once_a_sequence_is_reused(tmp_path: Path) -> None:
     detector = LossDetector(tmp_path, LogRecorder().logger)
     assert [detector.acknowledge(sequence, sequence, must_exceed=4) for sequence in (5, 4, 5)] == [5, None, None]
+
+
+@pytest.mark.parametrize("writer", ["update", "purge"])
+async def test_no_write_undoes_the_removal_that_accepts_a_loss(writer, tmp_path, monkeypatch):
+    path = tmp_path / CHECKPOINT_FILE
+    path.write_text(StreamCheckpoint(last=42).model_dump_json())
+    states = [stream_state(last, last) for last in range(5, 9)]
+    monkeypatch.setattr(rooms_stream, "fetch_state", AsyncMock(side_effect=states))
+    monkeypatch.setattr(rooms_stream, "set_last_loss", AsyncMock())
+    detector = LossDetector(tmp_path, LogRecorder().logger, clustered=True)
+    await detector.check_at_start(None, replicated=True)
+    await detector.update(None)
+    assert read_checkpoint(path).last == 6
+    assert read_checkpoint(path).lost
+
+    async def remove_before_write(write, *arguments):
+        path.unlink()
+        write(*arguments)
+
+    with patch.object(asyncio, "to_thread", remove_before_write):
+        if writer == "update":
+            await detector.update(None)
+        else:
+            async with detector.purging():
+                pass
+    await detector.update(None)
+    assert detector.loss is None
+    assert read_checkpoint(path).lost is None
+    assert read_checkpoint(path).last > 6

@@ -215,6 +215,7 @@ class SystemConnections:
         """
         response = await self._request(self.system, f"$SYS.REQ.SERVER.{target}", body)
         try:
+            # pydantic takes a type argument at run time, but mypy accepts no variable as a type.
             return _Response[model].model_validate_json(response).data  # type: ignore[valid-type]
         except ValidationError as error:
             raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error

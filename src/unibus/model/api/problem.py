@@ -42,7 +42,7 @@ class Problem(Response):
 
     `detail` is a human-readable message. Some codes add members: `sequence` and `hash` of the current head (with `log`
     if it is the directory's), the `offset` to resume from, `limit` and `remaining` in bytes, `retry_after` in seconds,
-    `server_time` in Unix seconds, and an `incident` ID to give to the operator.
+    `server_time` in Unix seconds, an `incident` ID to give to the operator, and whether a signer was `revoked`.
     """
 
     model_config = ConfigDict(extra="allow")
@@ -61,6 +61,7 @@ class Problem(Response):
     server_time: int | None = None
     incident: str | None = None
     rule: str | None = None
+    revoked: bool | None = None
 
 
 def to_problem(error: UnibusError) -> dict[str, object]:

@@ -13,6 +13,7 @@ from structlog.stdlib import BoundLogger
 from unibus import __version__
 from unibus._errors import InviteUnknownError, StartupError, describe_errno
 from unibus._util.rate_limit import address_key
+from unibus.errors import UnknownUserError
 from unibus.server.backup.export import BackupService
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.broker_setup import nats_endpoint
@@ -161,8 +162,11 @@ def create_api(
         limits=limits,
         limiter=limiter,
         nonces=nonces,
-        user_auth=authenticator(user_of=state.cache.directory.active_user_of),
-        invite_auth=authenticator(user_of=queries.find_invite_key, unknown_signer_error=InviteUnknownError),
+        user_auth=authenticator(
+            user_of=state.cache.directory.active_user_of,
+            describe_rejection=lambda device: UnknownUserError(revoked=device in state.cache.directory.devices),
+        ),
+        invite_auth=authenticator(user_of=queries.find_invite_key, describe_rejection=lambda _: InviteUnknownError()),
         authorizer=state.authorizer,
         queries=queries,
         membership=membership,

@@ -106,7 +106,7 @@ class Authenticator:
         limits: The limits on reading request bodies.
         user_of: Returns the user that a key acts for, or None if it may not make requests.
         clock: Returns Unix seconds.
-        unknown_signer_error: Raised if `user_of` returns None.
+        describe_rejection: Returns the error to raise for a key without a user.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class Authenticator:
         *,
         user_of: Callable[[DeviceId], str | None],
         clock: Callable[[], float] = time.time,
-        unknown_signer_error: type[UnibusError] = UnknownUserError,
+        describe_rejection: Callable[[DeviceId], UnibusError] = lambda _: UnknownUserError(),
     ) -> None:
         self._bus = bus
         self._claims = claims
@@ -129,7 +129,7 @@ class Authenticator:
         self._limits = limits
         self._user_of = user_of
         self._clock = clock
-        self._unknown_signer_error = unknown_signer_error
+        self._describe_rejection = describe_rejection
         # Keep a claim until its signature has expired on every node: one window, the body timeout, and another window
         # for clock skew.
         self._claim_ttl = 2 * httpsig.MAX_CLOCK_SKEW + math.ceil(limits.body_timeout)
@@ -164,7 +164,7 @@ class Authenticator:
         """Return the device's user, or raise if either has been revoked. Call this again after any long wait."""
         user = self._user_of(device)
         if user is None:
-            raise self._unknown_signer_error
+            raise self._describe_rejection(device)
         return user
 
     async def while_active(self, device: DeviceId, blocks: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def bus(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[RunningBus]:
-    async with run_bus(tmp_path_factory.mktemp("outbox") / "data", users=["ada", "bob", "carol"]) as node:
+    async with run_bus(tmp_path_factory.mktemp("outbox") / "data", users=["ada", "bob", "carol", "dave"]) as node:
         yield node
 
 
@@ -120,3 +120,15 @@ async def test_the_store_is_private_and_a_revocation_deletes_it(bus: RunningBus,
         await wait_phase(http, "revoked")
         assert list_files(account) == []
         assert await call(http, "outbox") == []
+
+
+async def test_a_revocation_while_the_interface_is_stopped_deletes_the_store(bus: RunningBus, tmp_path: Path) -> None:
+    account = account_of("dave", bus.url, tmp_path)
+    async with launch(account) as http:
+        await call(http, "drafts", id="a", room="room", text="secret")
+    async with bus.connect_as("ada") as ada:
+        await ada.admin.revoke_user("dave")
+    assert list_files(account)
+    async with serve_ui(account) as link, session_for(link) as http:
+        await wait_phase(http, "revoked")
+        assert list_files(account) == []

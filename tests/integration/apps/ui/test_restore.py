@@ -12,8 +12,11 @@ import pytest
 from aiohttp import ClientSession
 
 from tests.support.bus import run_bus
+from tests.support.clients import add_users
+from tests.support.phones import serve_phones
+from tests.support.polling import eventually
 from tests.support.restore import restore_backdated
-from tests.support.ui import account_of, call, session_for
+from tests.support.ui import account_of, call, session_for, wait_phase
 from unibus.apps.ui.server import serve_ui
 from unibus.apps.ui.session.account import Account
 
@@ -63,3 +66,37 @@ async def test_restore_warns_once_and_a_later_rollback_again(tmp_path: Path, mon
             await bus.start()
             (warning,) = (await wait_for_state(http, lambda state: state["warnings"]))["warnings"]
             assert "went back in time" in warning["detail"]
+
+
+async def test_unsent_messages_and_phones_outlast_a_restore_of_too_old_a_copy(tmp_path: Path) -> None:
+    async with run_bus(tmp_path / "data", users=["ada"], process=True) as bus:
+        await bus.stop()
+        shutil.copytree(bus.data_dir, tmp_path / "too old")
+        await bus.start()
+        async with bus.connect_as("ada") as ada:
+            await add_users(ada, "bob")
+        async with bus.connect_as("bob") as bob:
+            room = await bob.create_room("notes")
+        account = account_of("bob", bus.url, tmp_path)
+
+        async with serve_phones(account) as ui:
+            await ui.pair("phone")
+            await bus.stop()
+            await call(ui.local, "drafts", id="draft", room=room.id, text="half a thought")
+            await call(ui.local, "outbox/messages", id="message", room=room.id, text="written in the outage")
+            bus.data_dir.rename(tmp_path / "latest")
+            (tmp_path / "too old").rename(bus.data_dir)
+            await bus.start()
+            state = await wait_phase(ui.local, "unknown")
+            assert state["outage"] == "You do not have access"
+            await bus.stop()
+
+        shutil.rmtree(bus.data_dir)
+        (tmp_path / "latest").rename(bus.data_dir)
+        await bus.start()
+        async with serve_phones(Account(account.profile)) as ui, bus.connect_as("bob") as bob:
+            room = await bob.room("notes")
+            await eventually(room.history)
+            assert [message.text for message in await room.history()] == ["written in the outage"]
+            assert [draft["text"] for draft in await call(ui.local, "drafts")] == ["half a thought"]
+            assert [browser["name"] for browser in (await call(ui.local, "phones"))["browsers"]] == ["phone"]

@@ -149,7 +149,7 @@ class PublicAccess:
                 transport.abort()  # which cancels the handler
 
     def _follow_device(self) -> None:
-        if self.session.account.rejected:
+        if self.session.account.rejected and self.session.is_revoked:
             self._delivery.send_last(
                 self.pairings.bind(None), describe_outage("The device that serves this phone was revoked")
             )

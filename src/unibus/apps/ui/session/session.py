@@ -37,7 +37,15 @@ from unibus.apps.ui.views.devices import device_view, if_local
 from unibus.apps.ui.views.local_keys import LocalKeys, describe_local_keys
 from unibus.apps.ui.views.state import AccountView, InvitationView, ReadyView, StateView
 from unibus.client.client import shareable_url, watch_logs
-from unibus.errors import AccessError, KeyStoreError, NotFoundError, UnavailableError, UnibusError, UnknownUserError
+from unibus.errors import (
+    AccessError,
+    KeyStoreError,
+    NotFoundError,
+    RollbackError,
+    UnavailableError,
+    UnibusError,
+    UnknownUserError,
+)
 
 # In seconds.
 PROBE_TIMEOUT = 4.0
@@ -55,6 +63,8 @@ class Session:
         changes: Tells pages and outlets when to look again. Whoever changes something that they show must notify it.
         feeds: By room id. A room that the user has left stays, so that the page can say so.
         error: Why the last attempt to connect, or the last probe, failed.
+        is_revoked: The node's last rejection said that this device was revoked. A node that was restored from too
+            old a backup rejects the device too, but then nothing may be deleted.
         held_device_ids: The devices of all users whom this process serves. Their sessions share the set.
         node_names: The last name reported at each URL, to label nodes that are down.
         local_outlet: Shared by this machine's tabs and its desktop.
@@ -91,7 +101,7 @@ class Session:
         self._client: Client | None = None
         self.error: UnibusError | None = None
         self._version = full_version()
-        self._was_enrolled = False
+        self.is_revoked = False
         self._has_gateway = False
         self._gateway_cache = GatewayCache()
         self._transfers: dict[str, float] = {}
@@ -143,9 +153,11 @@ class Session:
         self._forget_client()  # after an internal error, the client and its feeds are closed
         while True:
             profile = await self.account.wait()
-            with self._keep_unsent(profile), suppress(UnknownUserError):
-                await self._repeat(partial(self._run_client, profile))
-            self._was_enrolled = await asyncio.to_thread(profile.pinned_bus) is not None
+            with self._keep_unsent(profile):
+                try:
+                    await self._repeat(partial(self._run_client, profile))
+                except UnknownUserError as rejection:
+                    self.is_revoked = rejection.extra.get("revoked") is True
             self._forget_client()
             if self._server_origin:
                 await self._wait_out_rejection()
@@ -167,7 +179,7 @@ class Session:
                 yield
             finally:
                 self.outbox = None
-            if not self._server_origin:  # a whole server treats a rejection as an outage
+            if self.is_revoked and not self._server_origin:  # a whole server treats a rejection as an outage
                 try:
                     store.destroy()
                 except KeyStoreError as error:
@@ -226,6 +238,8 @@ class Session:
                 self.follow(*rooms)
                 with watch_logs(client, self.changes.notify):
                     await rejected.wait()
+                with suppress(UnavailableError, RollbackError):
+                    await client.users()  # only the rejection of a request says whether the device was revoked
             finally:
                 await cancel_tasks(*tasks)
                 await asyncio.gather(*(feed.close() for feed in self.feeds.values()))
@@ -471,7 +485,7 @@ class Session:
 
     def _outage(self) -> Notice | None:
         if self.account.rejected and not self.hosted:
-            return describe_outage("This device was revoked" if self._was_enrolled else "You do not have access")
+            return describe_outage("This device was revoked" if self.is_revoked else "You do not have access")
         self.status.track_outage(self.find_failure())
         return self.status.describe_outage(is_hosted=self.hosted)
 
@@ -552,7 +566,7 @@ class Session:
             withdrawn_notices=self.local_outlet.withdrawn(),
         )
         if self.account.rejected and not self.hosted:
-            state.phase = "revoked" if self._was_enrolled else "unknown"
+            state.phase = "revoked" if self.is_revoked else "unknown"
         if self._client is None:
             return state
         state.phase = "ready"

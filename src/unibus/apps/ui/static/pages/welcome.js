@@ -127,7 +127,8 @@ const Revoked = () => html`
 
 const Unknown = () => html`
   <${Empty} icon="user-x" title="You do not have access">
-    <p>This identity was revoked, or was never added to the bus. Ask an admin for an invite.</p>
+    <p>The bus does not know this device. If the bus was restored from too old a backup, an admin can restore a newer
+      one: then start unibus ui again. Otherwise, ask an admin for an invite.</p>
     <${StartAgain} />
   <//>
   <${Recover} hasAddress />`;

@@ -4,11 +4,12 @@ import asyncio
 import json
 import os
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
 
@@ -20,6 +21,7 @@ from playwright.async_api import CDPSession, Page, expect
 from tests.support.browser import launch_chromium
 from tests.support.bus import RunningBus
 from tests.support.cli import CliUser
+from tests.support.clients import add_users
 from tests.support.firefox import launch_firefox
 from tests.support.pki import LocalCA
 from tests.support.polling import eventually
@@ -132,7 +134,7 @@ class Story:
 
     @property
     def pairings(self) -> Pairings:
-        return Pairings(Profile("ada", "", self.ada.home / "ada.nk"))
+        return Pairings(Profile("ada", "", Path(self.ada.environment["UNIBUS_IDENTITY"])))
 
     def ask(self) -> asyncio.Task[Decision]:
         return asyncio.create_task(self.room.ask(QUESTION, ["ada"], timeout=STORY_TIMEOUT))
@@ -687,6 +689,36 @@ async def test_ten_tabs_share_the_six_connections_of_http_1(story: Story) -> Non
         for tab in tabs:
             await see(tab, "This browser was signed out")
         assert errors == []
+
+
+@pytest.mark.slow
+async def test_a_phone_is_not_asked_for_a_recovery_code(story: Story, node: RunningBus, tmp_path: Path) -> None:
+    await node.stop()
+    shutil.copytree(node.data_dir, tmp_path / "too old")
+    await node.start()
+    async with node.connect_as("ada") as ada:
+        await add_users(ada, "carol")
+    carol = CliUser(tmp_path / "carol", node.url)
+    account_of("carol", node.url, carol.home)
+    carol.environment["UNIBUS_IDENTITY"] = str(carol.home / "carol.nk")
+    assert carol.run("recovery", "new", "--file", "code").status == 0
+    story = replace(story, ada=carol)
+    async with launch_chromium("--ignore-certificate-errors") as browser, story.running():
+        phone = await browser.new_context(**PHONE)
+        phone.set_default_timeout(TIMEOUT_MS)
+        page = await phone.new_page()
+        await page.goto(story.pairings.add("pixel")[1])
+        async with page.expect_response("**/api/events"):
+            await tap(page, "Pair")
+
+        await node.stop()
+        shutil.rmtree(node.data_dir)
+        (tmp_path / "too old").rename(node.data_dir)
+        await node.start()
+
+        await see(page, "You do not have access")
+        await expect(page.get_by_text(re.compile("recovery code|Terminal"))).to_have_count(0)
+        await see(page, "Open unibus on that computer")
 
 
 @pytest.mark.slow

@@ -133,13 +133,19 @@ const Unknown = () => html`
   <//>
   <${Recover} hasAddress />`;
 
+// Only the local page can recover an identity.
+const UnknownWhenPaired = () => html`
+  <${Empty} icon="user-x" title="You do not have access">
+    <p>The bus does not know the computer that serves this page. Open unibus on that computer to see what to do.</p>
+  <//>`;
+
 const SCREENS = {
   setup: Setup,
   connecting: Connecting,
   locked: Locked,
   impostor: Impostor,
   revoked: Revoked,
-  unknown: Unknown,
+  unknown: paired ? UnknownWhenPaired : Unknown,
   unpaired: Entrance,
 };
 
